@@ -326,6 +326,8 @@ func FuzzBoltFile(f *testing.F) {
 	f.Add([]byte{0xff, 0xff}, uint32(3*4096+8))
 	f.Add(bytes.Repeat([]byte{1, 0}, 40), uint32(4*4096))
 	f.Add([]byte{2, 0, 0, 0}, uint32(2*4096+12))
+	// The newer meta page has an impossible page size, and a root far behind the file.
+	f.Add([]byte("000000000000"), uint32(4096+24))
 	f.Fuzz(func(t *testing.T, patch []byte, at uint32) {
 		b := bytes.Clone(seed)
 		off := int(at) % len(b)

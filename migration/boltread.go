@@ -65,12 +65,7 @@ func ReadBolt(c *Copy) (*Source, error) {
 			return fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
 		defer func() { err = errors.Join(err, db.Close()) }()
-		return db.View(func(tx *bolt.Tx) error {
-			if err := boltfile.Check(tx); err != nil {
-				return err
-			}
-			return src.read(tx)
-		})
+		return db.View(src.read)
 	})
 	if err != nil {
 		return nil, err

@@ -81,13 +81,9 @@ func checkFile(path string, create bool) error {
 	return nil
 }
 
-// prepare checks the file's structure and makes the buckets. Atlantis makes
-// its own at every start, too.
+// prepare makes the buckets. Atlantis makes its own at every start, too.
 func (s *database) prepare(create bool) error {
 	return s.db.Update(func(tx *bolt.Tx) error {
-		if err := boltfile.Check(tx); err != nil {
-			return err
-		}
 		if !create && tx.Bucket([]byte(BucketLocks)) == nil {
 			return fmt.Errorf("%w: it is not an Atlantis database: it has no bucket %s", lockcluster.ErrInvalid, BucketLocks)
 		}

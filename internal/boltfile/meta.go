@@ -42,7 +42,8 @@ type Meta struct {
 	Txid     uint64
 }
 
-// parseMeta reads the meta page at b; ok is false when it is not a whole one.
+// parseMeta reads the meta page at b; ok is false when it is not a whole one. It accepts
+// exactly the pages that BoltDB accepts: otherwise BoltDB could use one that was not verified.
 func parseMeta(b []byte) (m Meta, ok bool) {
 	if len(b) < pageHeaderSize+metaSize {
 		return m, false
@@ -52,15 +53,13 @@ func parseMeta(b []byte) (m Meta, ok bool) {
 	if ne.Uint32(b) != magic || ne.Uint32(b[4:]) != version || ne.Uint64(b[metaSumOffset:]) != metaSum(b) {
 		return m, false
 	}
-	m = Meta{
+	return Meta{
 		PageSize: int64(ne.Uint32(b[8:])),
 		Root:     ne.Uint64(b[16:]),
 		Freelist: ne.Uint64(b[32:]),
 		Pages:    ne.Uint64(b[40:]),
 		Txid:     ne.Uint64(b[48:]),
-	}
-	size := m.PageSize
-	return m, size >= pageSizeMin && size <= pageSizeMax && size&(size-1) == 0
+	}, true
 }
 
 // metaSum returns the checksum that belongs to the meta page body b.
@@ -85,6 +84,9 @@ func ReadMetas(r io.ReaderAt) (Metas, error) {
 	}
 	first, ok := parseMeta(ms.raw[0][:])
 	if ok {
+		if size := first.PageSize; size < pageSizeMin || size > pageSizeMax || size&(size-1) != 0 {
+			return ms, fmt.Errorf("%w: its page size is %d bytes", ErrDamaged, size)
+		}
 		if err := readRaw(r, &ms.raw[1], first.PageSize); err != nil {
 			return ms, err
 		}
@@ -95,7 +97,10 @@ func ReadMetas(r io.ReaderAt) (Metas, error) {
 		if err := readRaw(r, &ms.raw[1], size); err != nil {
 			return ms, err
 		}
-		if m, ok := parseMeta(ms.raw[1][:]); ok && m.PageSize == size {
+		if m, ok := parseMeta(ms.raw[1][:]); ok {
+			if m.PageSize != size {
+				return ms, fmt.Errorf("%w: its second meta page is not where its page size says", ErrDamaged)
+			}
 			ms.Best = m
 			return ms, nil
 		}

@@ -28,7 +28,7 @@ const (
 // panics, recurses without end or touches memory that is not there, which
 // nothing can recover from. After this walk it cannot: every page that it
 // would follow lies inside the file, is of the right type, is used once, and
-// holds its elements.
+// holds its elements. This replaces bbolt's Tx.Check, which runs on a goroutine of its own.
 type verifier struct {
 	src  io.ReaderAt
 	meta Meta
@@ -123,7 +123,8 @@ func (v *verifier) page(id uint64) (b []byte, flags uint16, count int, err error
 	return b, ne.Uint16(header[8:]), int(ne.Uint16(header[10:])), nil
 }
 
-// freelist checks the page that lists the free pages.
+// freelist checks the page that lists the free pages, and marks them as used: a free page
+// that also holds records would be overwritten.
 func (v *verifier) freelist(id uint64) error {
 	b, flags, count, err := v.page(id)
 	if err != nil {
@@ -141,9 +142,14 @@ func (v *verifier) freelist(id uint64) error {
 		return v.damaged("the free list is longer than its page")
 	}
 	for i := range n {
-		if free := binary.NativeEndian.Uint64(ids[i*8:]); free < 2 || free >= v.meta.Pages {
+		free := binary.NativeEndian.Uint64(ids[i*8:])
+		if free < 2 || free >= v.meta.Pages {
 			return v.damaged("the free list refers to page %d of %d", free, v.meta.Pages)
 		}
+		if v.used[free] {
+			return v.damaged("page %d is used twice", free)
+		}
+		v.used[free] = true
 	}
 	return nil
 }
