@@ -26,8 +26,11 @@ const (
 	// LevelWork: what the requests of one entry cost is bounded: those that come after too much are not
 	// decided. The answer to a SetTTL does not have the document's value.
 	LevelWork = 7
+	// LevelGate: a closed gate also stops the changes of users and settings that may cancel a waiting
+	// request of its namespace.
+	LevelGate = 8
 
-	LevelMax = LevelWork // that this build knows
+	LevelMax = LevelGate // that this build knows
 )
 
 // Brief takes the value that req has brought out of its answer, which is kept on every node

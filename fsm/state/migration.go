@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/fsm/command"
@@ -112,6 +113,9 @@ const (
 // if it is.
 func (a *Applier) inactive(req lockcluster.Request) string {
 	m := a.stored
+	if m != nil && m.GateClosed && a.env.Level >= command.LevelGate && a.mayCancelWaits(req, m.Namespace) {
+		return textGate
+	}
 	if m == nil || !command.Concerns(req, m.Namespace) {
 		return ""
 	}
@@ -124,6 +128,26 @@ func (a *Applier) inactive(req lockcluster.Request) string {
 		return textGradual
 	}
 	return ""
+}
+
+// mayCancelWaits reports whether req, which names no namespace, may cancel a waiting request of ns.
+// The locks reserved for that request would go to the next in their queues. Behind a closed gate
+// the two systems may have been compared already, and the legacy system would lack these locks.
+func (a *Applier) mayCancelWaits(req lockcluster.Request, ns string) (may bool) {
+	switch r := req.(type) {
+	case lockcluster.PutUser, lockcluster.RemoveUser:
+	case lockcluster.SetConfig:
+		if !slices.ContainsFunc(r.Settings, func(s lockcluster.Setting) bool { return s.Name == lockcluster.FeatureDeadlocks.Setting() }) {
+			return false
+		}
+	default:
+		return false
+	}
+	Queues(a.tx, ns, "", func(string, int) bool {
+		may = true
+		return false
+	})
+	return may
 }
 
 // mayExpire reports whether the enhanced system may end a lease of ns. While

@@ -166,6 +166,9 @@ func (m *Model) decide(at Position, req lockcluster.Request) lockcluster.Result 
 	if m.Validate != nil && m.Validate(req) != nil {
 		return lockcluster.Result{Status: lockcluster.StatusInvalid, Index: at.Index}
 	}
+	if m.waitsForGate(at, req) {
+		return lockcluster.Result{Status: lockcluster.StatusNotActive, Index: at.Index}
+	}
 	var res lockcluster.Result
 	switch r := req.(type) {
 	case lockcluster.SetMigration:

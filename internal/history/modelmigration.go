@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/fsm/command"
 )
 
 // Migration returns the state of the migration between two systems.
@@ -58,6 +59,21 @@ func (m *Model) inactive(req lockcluster.Request) bool {
 		return m.migration.Active != lockcluster.SystemEnhanced
 	}
 	return true
+}
+
+// waitsForGate reports whether req names no namespace, but may cancel a request that waits behind the closed gate.
+func (m *Model) waitsForGate(at Position, req lockcluster.Request) bool {
+	if at.Level < command.LevelGate || !m.migration.GateClosed ||
+		!slices.ContainsFunc(m.tickets, func(t ticket) bool { return t.at >= 0 && t.ns == m.migration.Namespace }) {
+		return false
+	}
+	switch r := req.(type) {
+	case lockcluster.PutUser, lockcluster.RemoveUser:
+		return true
+	case lockcluster.SetConfig:
+		return slices.ContainsFunc(r.Settings, func(s lockcluster.Setting) bool { return s.Name == lockcluster.FeatureDeadlocks.Setting() })
+	}
+	return false
 }
 
 // namespaces returns those that a plain request names.

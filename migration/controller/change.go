@@ -109,7 +109,7 @@ func (t *term) reconcileAfter(ctx context.Context, c *change) error {
 	if err := t.claimAttached(ctx, m); err != nil {
 		return err
 	}
-	// Since then the removal of a user may have given a lock to somebody who waited for it.
+	// Until all nodes have command.LevelGate, the removal of a user may have granted a lock since then.
 	if c.before.Mode == lockcluster.ModeBlueGreen && c.authority == lockcluster.SystemEnhanced {
 		if err := t.copyRest(ctx, m, lockcluster.SystemLegacy); err != nil {
 			return err

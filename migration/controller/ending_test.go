@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -136,47 +137,77 @@ func TestWayBackIsChecked(t *testing.T) {
 	}
 }
 
-// A lock that somebody has got after the two systems were compared, because a user was removed who stood before him, is
-// his also when the legacy system decides.
-func TestLockGrantedJustBeforeASwitchIsKept(t *testing.T) {
-	s := newSite(t, nil)
-	s.begin(lockcluster.ModeBlueGreen)
-	s.mustSwitch(lockcluster.SystemEnhanced)
+// The removal of a user frees the locks that are reserved for that user. If it arrives after the two systems were
+// compared, the next request in the queue must not get a lock that the legacy system grants again.
+func TestUserRemovedJustBeforeASwitch(t *testing.T) {
+	for name, loseLeader := range map[string]bool{"leader stays": false, "leader lost after the commit": true} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t, nil)
+			s.begin(lockcluster.ModeBlueGreen)
+			s.mustSwitch(lockcluster.SystemEnhanced)
+			lock, ticket := s.waitBehindUser("ann")
+			var removed sync.Once
+			var lost atomic.Bool
+			s.setHooks(func(node string, req lockcluster.Request, next func() (lockcluster.Result, error)) (lockcluster.Result, error) {
+				if !isChange(req, func(m *lockcluster.Migration) bool { return m.Active == lockcluster.SystemLegacy && !m.GateClosed }) {
+					return next()
+				}
+				removed.Do(func() {
+					if _, err := s.Node(node).Do(t.Context(), lockcluster.RequestID{}, lockcluster.RemoveUser{Name: "ann"}); err != nil {
+						t.Error(err)
+					}
+				})
+				res, err := next()
+				if loseLeader && res.Status == lockcluster.StatusApplied && lost.CompareAndSwap(false, true) {
+					s.handOver()
+					s.leader() // the next leader has fenced the legacy system before this one continues
+				}
+				return res, err
+			}, nil, nil)
+			s.mustSwitch(lockcluster.SystemLegacy)
+
+			view, err := s.Node(s.Leader()).View(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			first := state.GetTicket(view, lock.Key.Namespace, ticket).Result.Status
+			want := lockcluster.StatusGranted
+			if first == lockcluster.StatusGranted {
+				want = lockcluster.StatusHeld
+			}
+			lock.Owner.Pull = 4
+			if got := s.try("n1", lock); got != want.String() {
+				t.Errorf("pull 3: %s, then pull 4: %s, want %s", first, got, want)
+			}
+		})
+	}
+}
+
+// waitBehindUser adds a user, reserves a lock for a batch of that user, and queues pull 3 for it. It returns the request
+// and the ticket of pull 3.
+func (s *site) waitBehindUser(user string) (lockcluster.Acquire, uint64) {
+	s.t.Helper()
+	s.Eventually("all nodes have registered", func() bool { return s.Node(s.Leader()).Level() == command.LevelMax })
 	token := bytes.Repeat([]byte{7}, lockcluster.TokenHashSize)
 	s.want("n1", lockcluster.SetConfig{Settings: []lockcluster.Setting{
 		{Name: lockcluster.FeaturePriorities.Setting(), Value: "true"}, {Name: lockcluster.FeatureTimeouts.Setting(), Value: "true"},
 		{Name: lockcluster.FeatureBatches.Setting(), Value: "true"},
 	}}, lockcluster.StatusApplied)
-	s.want("n1", lockcluster.PutUser{Name: "ann", Condition: lockcluster.PutIfAbsent, Role: lockcluster.RoleClient, Token: token}, lockcluster.StatusApplied)
+	s.want("n1", lockcluster.PutUser{Name: user, Condition: lockcluster.PutIfAbsent, Role: lockcluster.RoleClient, Token: token}, lockcluster.StatusApplied)
 	lock := func(path string, pull int) lockcluster.Acquire {
 		l := acquire("acme/app", pull)
 		l.Key.Path = path
 		return l
 	}
-	wait := func(ctx context.Context, locks ...lockcluster.Acquire) {
-		t.Helper()
+	wait := func(ctx context.Context, locks ...lockcluster.Acquire) uint64 {
+		s.t.Helper()
 		res, err := s.ctl("n1").Do(ctx, lockcluster.RequestID{}, lockcluster.AcquireBatch{Locks: locks, Wait: true, Timeout: time.Hour})
 		if err != nil || res.Status != lockcluster.StatusWaiting {
-			t.Fatalf("%s %s, %v", res.Status, res.Text, err)
+			s.t.Fatalf("%s %s, %v", res.Status, res.Text, err)
 		}
+		return res.Ticket
 	}
 	s.want("n1", lock("b", 1), lockcluster.StatusGranted)
-	ann := lockcluster.WithOrigin(t.Context(), &lockcluster.Origin{User: "ann", Token: command.TokenHint(token)})
-	wait(ann, lock("a", 2), lock("b", 2)) // the first one is kept for it
-	wait(t.Context(), lock("a", 3))
-	var once sync.Once
-	s.setHooks(func(_ string, req lockcluster.Request, next func() (lockcluster.Result, error)) (lockcluster.Result, error) {
-		if isChange(req, func(m *lockcluster.Migration) bool { return m.Active == lockcluster.SystemLegacy && !m.GateClosed }) {
-			once.Do(func() {
-				if _, err := s.Node(s.Leader()).Do(t.Context(), lockcluster.RequestID{}, lockcluster.RemoveUser{Name: "ann"}); err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		return next()
-	}, nil, nil)
-	s.mustSwitch(lockcluster.SystemLegacy)
-	if got := s.holder("n1", lock("a", 4)); got != "#3" {
-		t.Errorf("the lock is held by %q, and was granted to #3", got)
-	}
+	wait(lockcluster.WithOrigin(s.t.Context(), &lockcluster.Origin{User: user, Token: command.TokenHint(token)}), lock("a", 2), lock("b", 2))
+	return lock("a", 3), wait(s.t.Context(), lock("a", 3))
 }
