@@ -29,6 +29,11 @@ const (
 	pageSizeMin = 512
 	pageSizeMax = 16 << 20
 
+	// BoltDB takes the page size from the first meta page only if the file has fileSizeMin bytes.
+	// Otherwise, or if that page is not valid, it looks for the second one from secondMetaMin on.
+	fileSizeMin   = 4096
+	secondMetaMin = 1024
+
 	noFreelist = ^uint64(0)
 )
 
@@ -93,7 +98,7 @@ func ReadMetas(r io.ReaderAt) (Metas, error) {
 		return ms, ms.choose(first)
 	}
 	// The first page is torn or not ours: the second one tells its own size.
-	for size := int64(pageSizeMin); size <= pageSizeMax; size *= 2 {
+	for size := int64(secondMetaMin); size <= pageSizeMax; size *= 2 {
 		if err := readRaw(r, &ms.raw[1], size); err != nil {
 			return ms, err
 		}

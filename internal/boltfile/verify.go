@@ -74,6 +74,11 @@ func Verify(src io.ReaderAt, m Meta) error {
 	if m.Pages < 3 {
 		return v.damaged("it has %d pages", m.Pages)
 	}
+	if n, err := src.ReadAt(make([]byte, 1), fileSizeMin-1); n == 0 && errors.Is(err, io.EOF) {
+		return v.damaged("it is shorter than %d bytes", fileSizeMin)
+	} else if n == 0 {
+		return fmt.Errorf("read the first page: %w", err)
+	}
 	v.used[0], v.used[1] = true, true
 	if m.Freelist != noFreelist {
 		if err := v.freelist(m.Freelist); err != nil {
@@ -84,7 +89,11 @@ func Verify(src io.ReaderAt, m Meta) error {
 }
 
 // key checks that the keys ascend: else BoltDB would not find some of them.
+// BoltDB writes no empty key, and panics when it changes a page that has one.
 func (v *verifier) key(k []byte, id uint64, inBranch bool) error {
+	if len(k) == 0 {
+		return v.damaged("page %d has an empty key", id)
+	}
 	if order := bytes.Compare(v.last, k); v.last != nil && (order > 0 || order == 0 && !v.inBranch) {
 		return v.damaged("the keys of page %d are not in order", id)
 	}
@@ -192,6 +201,7 @@ func (v *verifier) branch(b []byte, id uint64, count, depth int) error {
 		if err := v.tree(binary.NativeEndian.Uint64(e[8:]), depth+1); err != nil {
 			return err
 		}
+		v.inBranch = false // the next key is greater, also after an empty leaf
 	}
 	return nil
 }
