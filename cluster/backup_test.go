@@ -16,6 +16,7 @@ import (
 	"github.com/lockcluster/lockcluster/cluster"
 	"github.com/lockcluster/lockcluster/cluster/clustertest"
 	"github.com/lockcluster/lockcluster/cluster/halt"
+	"github.com/lockcluster/lockcluster/cluster/storage"
 )
 
 // atEnd calls f when all is read.
@@ -243,6 +244,49 @@ func TestRestoreThatCostsTheLeadership(t *testing.T) {
 				if !another {
 					mustAgree(t, c)
 				}
+			})
+		})
+	}
+}
+
+// The followers install the restored state and elect a leader before they get the entry that follows it. The old leader
+// has that entry, which the new leader replaces. It follows the new leader without a halt.
+func TestOldLeaderFollowsAfterARestore(t *testing.T) {
+	for _, store := range []string{storage.WAL, storage.BoltDB} {
+		t.Run(store, func(t *testing.T) {
+			restored := func(string) {}
+			o := onDisk(store, nil)
+			o.NodeOptions = func(id string) []cluster.Option {
+				return []cluster.Option{cluster.WithRestored(func() { restored(id) })}
+			}
+			inBubble(t, o, func(t *testing.T, c *clustertest.Cluster) {
+				var backup bytes.Buffer
+				if _, err := c.Node(c.Leader()).SaveSnapshot(t.Context(), &backup); err != nil {
+					t.Fatal(err)
+				}
+				mustDo(t, c, "n1", acquire("acme/later", 1))
+				old, followers := c.Leader(), c.Followers()
+				cutOff := sync.OnceFunc(func() {
+					c.Network.Isolate(old, followers...)
+					time.AfterFunc(20*time.Second, c.Network.Heal)
+				})
+				restored = func(id string) {
+					if id != old {
+						time.Sleep(time.Second) // of the bubble's time
+						cutOff()
+						time.Sleep(time.Second)
+					}
+				}
+				if _, err := c.Node(old).RestoreSnapshot(t.Context(), &backup); err != nil && !errors.Is(err, lockcluster.ErrOutcomeUnknown) {
+					t.Fatal(err)
+				}
+				if err := c.Halted(old, 2*time.Minute); err != nil {
+					t.Fatalf("the old leader halted: %v", err)
+				}
+				if mustHolder(t, c, old, acquire("acme/later", 1)) != nil {
+					t.Error("the old leader has the old state")
+				}
+				mustAgree(t, c)
 			})
 		})
 	}

@@ -261,3 +261,45 @@ func TestAgreeingSnapshotKeepsTheLog(t *testing.T) {
 		}
 	})
 }
+
+// A log that begins right after the snapshot keeps its entries when that snapshot arrives again.
+// A later leader can replace them, also after a restart, unless its entry at the snapshot's index
+// has another term.
+func TestLogThatBeginsAfterTheSnapshot(t *testing.T) {
+	for _, store := range []string{storage.WAL, storage.BoltDB} {
+		t.Run(store, func(t *testing.T) {
+			o := onDisk(store, nil)
+			o.Nodes = -1
+			inBubble(t, o, func(t *testing.T, c *clustertest.Cluster) {
+				c.Found("n1", "n8", "n9")
+				c.Up("n1")
+				f := fakeLeader{t, c.Network.BareTransport("n9"), "n9"}
+				entry := func(index, term uint64) *raft.Log { return &raft.Log{Index: index, Term: term, Type: raft.LogNoop} }
+				if !f.installSnapshot(2, 15, 2) || !f.appendEntries(2, 15, 2, entry(16, 2), entry(17, 2)) {
+					t.Fatal("the snapshot and the entries after it were not accepted")
+				}
+				time.Sleep(time.Millisecond) // of the bubble's time, which is in the name of a snapshot
+				go f.installSnapshot(2, 15, 2)
+				if err := c.Halted("n1", 5*time.Second); err == nil {
+					c.Crash("n1")
+				} else if !errors.Is(err, halt.ErrRestart) {
+					t.Fatalf("halted with %v", err)
+				}
+				c.Up("n1")
+				if last := c.Node("n1").LastIndex(); last != 17 {
+					t.Errorf("the log ends at %d, 17 were acknowledged", last)
+				}
+				f.trans = c.Network.BareTransport("n9")
+				if f.appendEntries(4, 15, 3, entry(16, 4)) {
+					t.Error("an entry that follows another one than the snapshot's was accepted")
+				}
+				if !f.appendEntries(5, 15, 2, entry(16, 5)) {
+					t.Fatal("the entry of the next leader was not accepted")
+				}
+				if last, term := c.Node("n1").LastIndex(), c.Node("n1").TermOf(16); last != 16 || term != 5 {
+					t.Errorf("the log ends at %d, and entry 16 has term %d", last, term)
+				}
+			})
+		})
+	}
+}

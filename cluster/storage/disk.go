@@ -213,6 +213,7 @@ func (d *Disk) Arm() { d.guard.writesArmed.Store(true) }
 // founders is how many nodes founded the cluster.
 func (d *Disk) Started(r *raft.Raft, founders int) error {
 	d.log.committed = r.CommitIndex
+	d.log.follows = func() bool { return r.State() == raft.Follower }
 	d.guard.readsArmed.Store(true)
 	d.votes.lastIndex = r.LastIndex
 	d.votes.stands = func() bool { return r.State() == raft.Candidate }

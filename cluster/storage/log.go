@@ -24,6 +24,10 @@ type guardedLog struct {
 
 	// snapshot is the index of the newest snapshot. Entries up to it may go.
 	snapshot atomic.Uint64
+	// base is the last entry of a snapshot that the log was found to begin after, see baseEntry.
+	base atomic.Pointer[entryID]
+	// follows, if set, reports whether raft is a follower.
+	follows func() bool
 	// known is the last index that was known to be committed before this start.
 	known uint64
 	// committed, if set, returns raft's commit index, 0 while there is none.
@@ -70,10 +74,40 @@ func (l *guardedLog) GetLog(index uint64, log *raft.Log) error {
 		}
 		return checkEntry(index, log)
 	})
+	if errors.Is(err, raft.ErrLogNotFound) && l.baseEntry(index, log) {
+		return nil
+	}
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) && !l.guard.halter.Halted() {
 		return l.guard.corrupt(opLogRead, err)
 	}
 	return err
+}
+
+// noteBase notes a snapshot that ends at e, if the log has no entry up to there.
+func (l *guardedLog) noteBase(e entryID) error {
+	first, err := l.FirstIndex()
+	if err == nil && e.index > bootstrapIndex && (first == 0 || first == e.index+1) {
+		l.base.Store(&e)
+	}
+	return err
+}
+
+// baseEntry sets log to the index and term of the snapshot's last entry, if index is that entry's
+// and the log begins right after it. A follower with entries after its snapshot looks for that
+// term in the log only. Without it, it rejects every leader that has to replace the first entry.
+//
+// The entry has no content, so it must never be applied or sent. Raft gets it only as a follower,
+// and only after its start.
+func (l *guardedLog) baseEntry(index uint64, log *raft.Log) bool {
+	base := l.base.Load()
+	if base == nil || base.index != index || !l.guard.readsArmed.Load() || l.follows == nil || !l.follows() {
+		return false
+	}
+	if first, err := l.FirstIndex(); err != nil || first != index+1 {
+		return false
+	}
+	*log = raft.Log{Index: index, Term: base.term, Type: raft.LogNoop}
+	return true
 }
 
 // checkEntry returns an error for an entry that raft cannot have stored at index. Raft panics for one of a type

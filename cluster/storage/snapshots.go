@@ -121,7 +121,10 @@ func (s *guardedSink) Close() error {
 	if err := s.store.guard.write(opSnapshot, func() error { return s.store.log.end.reached(end) }); err != nil {
 		return err
 	}
-	return s.store.installed(s.index, s.term)
+	if err := s.store.installed(s.index, s.term); err != nil {
+		return err
+	}
+	return s.store.log.noteBase(end)
 }
 
 // installed runs on raft's main goroutine when a snapshot of another node is on disk,
@@ -146,7 +149,7 @@ func (s *guardedSnapshots) installed(index, term uint64) error {
 		s.guard.halter.Stop(&halt.Error{
 			Cause: halt.ErrRestart, Op: fmt.Sprintf("the log disagreed with the snapshot at log index %d and was emptied", index),
 		})
-	case class == logAgreesBeyond && s.log.monotonic:
+	case (class == logAgreesBeyond || class == logAbove) && s.log.monotonic:
 		// Rule 6: keep the log. Raft would empty a monotonic store and lose
 		// entries that this node has acknowledged; a restart keeps them.
 		s.guard.halter.Stop(&halt.Error{
@@ -250,13 +253,16 @@ func (s *guardedSnapshots) repairLog() (repaired bool, err error) {
 	}
 	switch class {
 	case logBehind, logConflicts:
-		return true, s.log.purge()
+		repaired, err = true, s.log.purge()
 	case logGap:
-		return true, s.log.DeleteRange(1, newest.Index)
+		repaired, err = true, s.log.DeleteRange(1, newest.Index)
 	case logTooFarAbove:
 		return false, fmt.Errorf("log begins after the newest snapshot at index %d: entries are missing", newest.Index)
 	}
-	return false, nil
+	if err != nil {
+		return repaired, err
+	}
+	return repaired, s.log.noteBase(entryID{newest.Term, newest.Index})
 }
 
 // The names that raft's file snapshot store gives: a directory for each
