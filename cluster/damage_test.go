@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/cluster"
 	"github.com/lockcluster/lockcluster/cluster/clustertest"
@@ -242,4 +244,24 @@ func damageFile(t *testing.T, path string, rnd *rand.Rand) string {
 	}
 	name, _ = filepath.Rel(path, name)
 	return fmt.Sprintf("%s of %d bytes %s", name, used, what)
+}
+
+// A non-voter that may have lost log entries starts, also beside a single voter: that one has them.
+func TestNonVoterThatLostEntriesStarts(t *testing.T) {
+	inBubble(t, damageOptions(storage.BoltDB, -1), func(t *testing.T, c *clustertest.Cluster) {
+		c.Found("n1", "n9")
+		c.Up("n1")
+		members := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{
+			{ID: "n1", Address: "n1:1", Suffrage: raft.Nonvoter}, {ID: "n9", Address: "n9:1"},
+		}})
+		leader := fakeLeader{t, c.Network.BareTransport("n9"), "n9"}
+		if !leader.appendEntries(2, 1, 1, &raft.Log{Index: 2, Term: 2, Type: raft.LogConfiguration, Data: members}) {
+			t.Fatal("the configuration was not accepted")
+		}
+		c.Crash("n1")
+		if err := os.WriteFile(filepath.Join(c.Dir("n1"), "raft", "log-end"), make([]byte, 24), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c.Up("n1")
+	})
 }

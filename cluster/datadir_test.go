@@ -10,12 +10,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	wal "github.com/hashicorp/raft-wal"
 
+	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/cluster/storage"
 )
 
@@ -283,36 +285,69 @@ func loseLastEntry(t *testing.T, cfg Config) {
 	}
 }
 
-// A node without others that has lost its last log entry says so and does not go
-// on without it, until it is told to; its advice works. An export of its data warns.
+// A node without others that has lost its last log entry refuses to start. After the recovery
+// that it advises, it does not grant the token of that entry again. An export of its data warns.
 func TestLoneNodeThatLostEntries(t *testing.T) {
 	for _, store := range []string{storage.WAL, storage.BoltDB} {
-		cfg := testConfig(t.TempDir())
-		cfg.LogStore = store
-		n, err := openTestNode(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := n.View(t.Context()); err != nil { // so that it has led
-			t.Fatal(err)
-		}
-		if err := n.Close(context.Background()); err != nil {
-			t.Fatal(err)
-		}
-		loseLastEntry(t, cfg)
-		if _, info, err := ReadOffline(cfg.DataDir); err != nil || !strings.Contains(strings.Join(info.Warnings, " "), "acknowledged locks may be missing") {
-			t.Errorf("%s: offline: %q, %v", store, info.Warnings, err)
-		}
-		for range 2 {
-			var refused *storage.DirError
-			if _, err := openTestNode(cfg); !errors.As(err, &refused) || !strings.Contains(refused.Advice, "move raft/log-end out of it") {
-				t.Fatalf("%s: got %v", store, err)
-			}
-		}
-		if err := os.Rename(filepath.Join(cfg.DataDir, "raft", "log-end"), filepath.Join(t.TempDir(), "log-end")); err != nil {
-			t.Fatal(err)
-		}
-		mustOpenClose(t, cfg)
-		mustOpenClose(t, cfg)
+		t.Run(store, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cfg := testConfig(t.TempDir())
+				cfg.LogStore = store
+				grantAndClose(t, cfg, "acme/kept")
+				lost := grantAndClose(t, cfg, "acme/lost")
+				if recoverLoneNode(t, cfg).Alone {
+					t.Error("a node with its whole log became a new cluster")
+				}
+				loseLastEntry(t, cfg)
+				if _, info, err := ReadOffline(cfg.DataDir); err != nil || !strings.Contains(strings.Join(info.Warnings, " "), "acknowledged locks may be missing") {
+					t.Errorf("offline: %q, %v", info.Warnings, err)
+				}
+				for range 2 {
+					var refused *storage.DirError
+					if _, err := openTestNode(cfg); !errors.As(err, &refused) {
+						t.Fatalf("got %v", err)
+					} else if want := "lockcluster cluster recover --data-dir " + cfg.DataDir + " n1=n1:1"; !strings.Contains(refused.Advice, want) {
+						t.Errorf("advice %q, want %q", refused.Advice, want)
+					}
+				}
+				recoverLoneNode(t, cfg)
+				if next := grantAndClose(t, cfg, "acme/next"); !lost.Less(next) {
+					t.Errorf("token %s after %s", next, lost)
+				}
+				mustOpenClose(t, cfg)
+			})
+		})
 	}
+}
+
+// grantAndClose starts a node, takes a lock, stops the node and returns the token.
+func grantAndClose(t *testing.T, cfg Config, repo string) lockcluster.Token {
+	t.Helper()
+	n, err := openTestNode(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(10 * time.Second) // of the bubble's time: the node's own entries come first
+	res, err := n.Do(t.Context(), lockcluster.RequestID{}, lockcluster.Acquire{
+		Key:   lockcluster.Key{Namespace: lockcluster.DefaultNamespace, Repo: repo, Path: ".", Workspace: "default"},
+		Owner: lockcluster.Owner{Repo: repo, Pull: 1},
+	})
+	if err := errors.Join(err, n.Close(context.Background())); err != nil || res.Status != lockcluster.StatusGranted {
+		t.Fatalf("%s: %s, %v", repo, res.Status, err)
+	}
+	return res.Token
+}
+
+// recoverLoneNode runs a recovery on the stopped node of a cluster of one.
+func recoverLoneNode(t *testing.T, cfg Config) *Recovery {
+	t.Helper()
+	r, err := OpenRecovery(cfg.DataDir, cfg.InitialCluster)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	if _, _, err := r.Run(); err != nil {
+		t.Fatal(err)
+	}
+	return r
 }

@@ -36,8 +36,8 @@ type Recovery struct {
 	WrittenAt time.Time `json:"written_at"`
 
 	Members []RecoveryMember `json:"members"`
-	// Alone is true if too few voters are left for a majority: the node goes on alone, with
-	// the data that it has.
+	// Alone is true if too few voters are left for a majority, or if the only voter has lost the
+	// end of its log: the node goes on alone, with the data that it has.
 	Alone bool `json:"alone"`
 	// Unconfirmed are the changes of which the node cannot know whether they were ever
 	// committed. They are in force when it goes on alone.
@@ -48,6 +48,7 @@ type Recovery struct {
 	servers []raft.Server
 	to      map[raft.ServerID]raft.ServerAddress
 	term    uint64
+	lostEnd bool // see [storage.OfflineInfo]
 	mem     *state.Mem
 }
 
@@ -124,7 +125,7 @@ func (r *Recovery) read() error {
 	}
 	r.forgetConfirmed(info.Committed)
 	r.NodeID, r.ClusterID, r.LastIndex, r.LastTerm, r.Warnings = info.NodeID, info.ClusterID, info.LastIndex, info.LastTerm, info.Warnings
-	r.servers, r.term, r.mem = info.Members, info.Term, f.Store()
+	r.servers, r.term, r.lostEnd, r.mem = info.Members, info.Term, info.LostEnd, f.Store()
 	return nil
 }
 
@@ -173,7 +174,7 @@ func (r *Recovery) plan(left []Member) error {
 	if r.to[raft.ServerID(r.NodeID)] == "" {
 		return refuse("the directory is that of node %s, which is not among the nodes that are left", r.NodeID)
 	}
-	voters, kept := 0, 0
+	voters, kept, votes := 0, 0, false
 	for _, s := range r.servers {
 		node, _ := state.GetNode(r.mem.View(), string(s.ID))
 		to := r.to[s.ID]
@@ -185,12 +186,18 @@ func (r *Recovery) plan(left []Member) error {
 		}
 		if s.Suffrage == raft.Voter {
 			voters++
+			votes = votes || string(s.ID) == r.NodeID
 			if to != "" {
 				kept++
 			}
 		}
 	}
-	if r.Alone = kept < voters/2+1; !r.Alone {
+	// No leader can send the only voter what it has lost, and its tokens must not be granted again.
+	lostForGood := r.lostEnd && votes && voters == 1
+	if lostForGood && len(left) > 1 {
+		return refuse("node %s is the only voter and may have lost log entries: name this node only; the others join it as new nodes", r.NodeID)
+	}
+	if r.Alone = kept < voters/2+1 || lostForGood; !r.Alone {
 		r.Unconfirmed = nil // the next leader knows
 	} else if len(left) > 1 {
 		return refuse("%d of %d voters are no majority, and their logs may differ: go on with one node, the one whose data has the highest term, and then the highest index "+

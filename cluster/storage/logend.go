@@ -210,20 +210,24 @@ func (d *Disk) checkLogEnd(r *raft.Raft, founders int) error {
 	if had == endUnknown {
 		what = fmt.Sprintf("%s is damaged, so it is not known whether its log lacks entries", logEndFile)
 	}
-	voters := 0
+	voters, self := 0, "" // self is this node's address, if it is a voter
 	for _, s := range r.GetConfiguration().Configuration().Servers {
 		if s.Suffrage == raft.Voter {
 			voters++
+			if string(s.ID) == d.o.NodeID {
+				self = string(d.Address(s))
+			}
 		}
 	}
 	if voters == 0 { // that entry is lost, too
-		voters = founders
+		voters, self = founders, "HOST:PORT"
 	}
-	if voters == 1 {
+	if voters == 1 && self != "" {
+		// The lost entries may have granted fencing tokens. Both ways raise the epoch.
 		return &DirError{
 			d.o.Dir, what + ", and there is no other node that has them",
-			fmt.Sprintf("copy this directory, then restore it from a backup; to go on with what is left, "+
-				"without the locks that were acknowledged last, move %s out of it", filepath.Join(raftDir, logEndFile)),
+			fmt.Sprintf("to go on with what is left, without the locks that were acknowledged last, "+
+				"run 'lockcluster cluster recover --data-dir %s %s=%s'; or start a new cluster and restore a backup", d.o.Dir, d.o.NodeID, self),
 		}
 	}
 	d.o.Logger.Warn("this node has lost log entries: "+what+". It takes no part in electing a node that lacks them, and gets them from the next leader",

@@ -44,6 +44,8 @@ type OfflineInfo struct {
 	Term uint64 `json:"-"`
 	// Committed is up to where the log is known to be committed.
 	Committed uint64 `json:"-"`
+	// LostEnd is true if the log ends earlier than noted, or if the note is damaged.
+	LostEnd bool `json:"-"`
 }
 
 // Stopped is the data directory of a stopped node. The node cannot start before Close.
@@ -140,7 +142,9 @@ func (r *offlineReader) read() error {
 	}
 	r.info.Term = max(r.info.LastTerm, readTerm(r.raftPath))
 	had, err := readLogEnd(r.raftPath)
-	if last := (entryID{r.info.LastTerm, r.info.LastIndex}); err == nil && had != endUnknown && last.before(had) {
+	last := entryID{r.info.LastTerm, r.info.LastIndex}
+	r.info.LostEnd = last.before(had)
+	if r.info.LostEnd && had != endUnknown {
 		r.info.warn("the log ends at entry %s, but had entry %s: acknowledged locks may be missing; prefer another node's data", last, had)
 	}
 	return err

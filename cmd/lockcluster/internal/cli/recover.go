@@ -163,11 +163,14 @@ func (v recoverView) table(w io.Writer) {
 		say(w, "\nA majority of the voters is left: no lock is lost, and fencing tokens go on.\n")
 		return
 	}
-	others := visible(strings.Join(lost, " and "))
-	say(w, "\n%s goes on alone. Its data ends at log index %d of term %d, written %s.\n"+
-		"Never start %s with the old data again: there would be two clusters that grant the same locks.\n"+
-		"\nSUSPECTED LOSSES\nAll changes after that by %s without %[1]s.\n",
-		visible(v.NodeID), v.LastIndex, v.LastTerm, shortTime(v.WrittenAt), others, others)
+	say(w, "\n%s goes on alone. Its data ends at log index %d of term %d, written %s.\n",
+		visible(v.NodeID), v.LastIndex, v.LastTerm, shortTime(v.WrittenAt))
+	if others := visible(strings.Join(lost, " and ")); others == "" {
+		say(w, "\nSUSPECTED LOSSES\nAll changes after that.\n")
+	} else {
+		say(w, "Never start %s with the old data again: there would be two clusters that grant the same locks.\n"+
+			"\nSUSPECTED LOSSES\nAll changes after that by %[1]s without %s.\n", others, visible(v.NodeID))
+	}
 	if len(v.Unconfirmed) == 0 {
 		return
 	}
@@ -197,7 +200,7 @@ func checkOthersStopped(ctx context.Context, r *cluster.Recovery, keyFile string
 	defer func() { _ = peers.Close() }()
 	var running []cluster.NodeStatus
 	for _, m := range r.Members {
-		if m.ID == r.NodeID && m.NewAddr != m.RaftAddr {
+		if m.ID == r.NodeID && m.NewAddr != m.RaftAddr && len(r.Members) > 1 {
 			unknown = append(unknown, fmt.Sprintf("%s has a new address, so the others may have one, too, and cannot be asked: if one of them runs, two clusters would grant the same locks", m.ID))
 		}
 		if m.ID == r.NodeID || m.GRPCAddr == "" {
