@@ -126,6 +126,9 @@ func TestRunbookForLostDisks(t *testing.T) {
 	// A disk that turns up again does not make a second cluster.
 	lockclusterCommand(t, "cluster", "recover", "--data-dir", filepath.Join(r.dir, "n2-lost"), "--yes",
 		"n2=127.0.0.1:7000").want(t, 1, "goes on from the same data without this node")
+	// Nor do two disks, which are a majority of the old cluster.
+	lockclusterCommand(t, "cluster", "recover", "--data-dir", filepath.Join(r.dir, "n2-lost"),
+		"n2=127.0.0.1:7000,n3=127.0.0.2:7000").want(t, 1, "goes on from the same data without this node")
 	testutil.WaitFor(t, startTimeout, func() error {
 		a := lockclusterCommand(t, "cluster", "members", "--endpoints", r.vars["LEFT"])
 		if a.code != 0 || strings.Count(a.stdout, " voter ") != 3 || !strings.Contains(a.stdout, "n2b") {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -116,6 +117,8 @@ func (a *app) recover(ctx context.Context, dataDir, keyFile string, left []clust
 			return fmt.Errorf("recover: refused: %w", err)
 		}
 		r.Warnings = append(r.Warnings, unknown...)
+	} else if err := checkNoneWentOnAlone(ctx, r, keyFile); err != nil {
+		return fmt.Errorf("recover: refused: %w", err)
 	}
 	v := recoverViewOf(r)
 	if !a.json() {
@@ -188,14 +191,9 @@ const askedTimeout = 2 * time.Second
 // checkOthersStopped refuses to let a node go on alone while another member runs. It also returns what
 // runs where other members were, and does not say what it is.
 func checkOthersStopped(ctx context.Context, r *cluster.Recovery, keyFile string) (unknown []string, err error) {
-	peers := rpc.NewPeers(nil)
-	if keyFile != "" {
-		// Nodes tell only nodes. One that does not encrypt yet may run, too.
-		certificates, err := auth.Open(auth.Options{KeyFile: keyFile, Node: r.NodeID, Plain: true})
-		if err != nil {
-			return nil, usagef("--cluster-key-file: %w", err)
-		}
-		peers = rpc.NewPeers(certificates.Dial)
+	peers, err := recoveryPeers(r, keyFile)
+	if err != nil {
+		return nil, err
 	}
 	defer func() { _ = peers.Close() }()
 	var running []cluster.NodeStatus
@@ -206,13 +204,10 @@ func checkOthersStopped(ctx context.Context, r *cluster.Recovery, keyFile string
 		if m.ID == r.NodeID || m.GRPCAddr == "" {
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, askedTimeout)
-		b, err := peers.NodeStatus(limited, m.GRPCAddr)
-		cancel()
-		var s cluster.NodeStatus
+		s, runs, err := askMember(ctx, peers, r, m)
 		switch {
 		case err == nil:
-			if json.Unmarshal(b, &s) == nil && s.ID == m.ID && storage.SameOrigin(s.ClusterID, r.ClusterID) {
+			if runs {
 				running = append(running, s)
 			}
 		case keyFile == "" && wantsTLS(ctx, m.GRPCAddr):
@@ -226,6 +221,65 @@ func checkOthersStopped(ctx context.Context, r *cluster.Recovery, keyFile string
 		}
 	}
 	return unknown, besideRunning(r, running)
+}
+
+// checkNoneWentOnAlone refuses new addresses for a majority while a member runs that has gone on alone.
+// Other members may run, so one that cannot be identified only adds a warning to r.
+func checkNoneWentOnAlone(ctx context.Context, r *cluster.Recovery, keyFile string) error {
+	peers, err := recoveryPeers(r, keyFile)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = peers.Close() }()
+	var running []cluster.NodeStatus
+	for _, m := range r.Members {
+		if m.ID == r.NodeID || m.GRPCAddr == "" {
+			continue
+		}
+		if s, runs, err := askMember(ctx, peers, r, m); runs {
+			running = append(running, s)
+		} else if err != nil && listens(ctx, m.GRPCAddr) {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("something answers at %s, where %s was, and does not say what it is (a node needs --cluster-key-file for that): "+
+				"if %[2]s has gone on alone, do not start this node, or two clusters would grant the same locks", m.GRPCAddr, m.ID))
+		}
+	}
+	return cmp.Or(ctx.Err(), besideOtherCluster(r, running))
+}
+
+// recoveryPeers returns connections on which the stopped node asks the other members.
+func recoveryPeers(r *cluster.Recovery, keyFile string) (*rpc.Peers, error) {
+	if keyFile == "" {
+		return rpc.NewPeers(nil), nil
+	}
+	// Nodes tell only nodes. One that does not encrypt yet may run, too.
+	certificates, err := auth.Open(auth.Options{KeyFile: keyFile, Node: r.NodeID, Plain: true})
+	if err != nil {
+		return nil, usagef("--cluster-key-file: %w", err)
+	}
+	return rpc.NewPeers(certificates.Dial), nil
+}
+
+// askMember returns the status of the node at a member's last known address, and whether it is that member.
+func askMember(ctx context.Context, peers *rpc.Peers, r *cluster.Recovery, m cluster.RecoveryMember) (s cluster.NodeStatus, runs bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askedTimeout)
+	defer cancel()
+	b, err := peers.NodeStatus(ctx, m.GRPCAddr)
+	if err != nil {
+		return s, false, err
+	}
+	runs = json.Unmarshal(b, &s) == nil && s.ID == m.ID && storage.SameOrigin(s.ClusterID, r.ClusterID)
+	return s, runs, nil
+}
+
+// besideOtherCluster returns an error if one of the running members belongs to another cluster now.
+func besideOtherCluster(r *cluster.Recovery, running []cluster.NodeStatus) error {
+	for _, s := range running {
+		if s.ClusterID != r.ClusterID {
+			return fmt.Errorf("%s runs, and goes on from the same data without this node: two clusters would grant the same locks; "+
+				"add this node there as a new one, with a new id and another data directory", s.ID)
+		}
+	}
+	return nil
 }
 
 // listens reports whether any process takes connections at an address.
@@ -256,11 +310,8 @@ func besideRunning(r *cluster.Recovery, running []cluster.NodeStatus) error {
 			return fmt.Errorf("%s runs and has no data: stop it first; it joins as a new node afterwards, with a new id and a new data directory", s.ID)
 		}
 	}
-	for _, s := range running {
-		if s.ClusterID != r.ClusterID {
-			return fmt.Errorf("%s runs, and goes on from the same data without this node: two clusters would grant the same locks; "+
-				"add this node there as a new one, with a new id and another data directory", s.ID)
-		}
+	if err := besideOtherCluster(r, running); err != nil {
+		return err
 	}
 	voters, reached := 0, 0
 	for _, m := range r.Members {
