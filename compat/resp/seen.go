@@ -96,12 +96,15 @@ type Readings struct {
 	unseen atomic.Int64
 	// legacy is the namespace in which a legacy system decides, nil for none: what it
 	// grants is told to the leader alone, and not always.
-	legacy  atomic.Pointer[string]
-	granted [1 << 16]handOvers // by a digest of the key
+	legacy atomic.Pointer[string]
+	// slots has two places for each lock, chosen by a digest of its key. Locks that share a slot
+	// make its times later, never earlier, so the earlier of the two counts (a count-min sketch;
+	// Cormode and Muthukrishnan, 2005). A time that is too late costs a call to each other node.
+	slots [1 << 16]handOvers
 }
 
-// handOvers is when a node has seen the newest grant of a lock, or of several with the
-// same digest, the one before, and the newest release, since the start of the table; 0: never. It takes no mutex:
+// handOvers is when a node has seen the newest grant of the locks of a slot, the one before,
+// and the newest release, since the start of the table; 0: never. It takes no mutex:
 // whoever applies the log must not wait for clients.
 type handOvers struct{ granted, before, released atomic.Int64 }
 
@@ -119,27 +122,42 @@ func (r *Readings) forgot() bool { return r.again && time.Since(r.start) < Repea
 
 var grantSeed = maphash.MakeSeed()
 
-func (r *Readings) grantsOf(namespace, key string) *handOvers {
+func (r *Readings) slotsOf(namespace, key string) [2]*handOvers {
 	var h maphash.Hash
 	h.SetSeed(grantSeed)
 	_, _ = h.WriteString(namespace)
 	_, _ = h.WriteString(key)
-	return &r.granted[h.Sum64()%uint64(len(r.granted))]
+	const half = uint64(len(r.slots) / 2) // the two are never the same
+	sum := h.Sum64()
+	return [2]*handOvers{&r.slots[sum%half], &r.slots[half+sum/half%half]}
+}
+
+// timesOf returns the latest possible times of a lock's newest grant, the one before, and its
+// newest release, since the start of the table.
+func (r *Readings) timesOf(namespace, key string) (granted, before, released time.Duration) {
+	s, unseen := r.slotsOf(namespace, key), r.unseen.Load()
+	latest := func(a, b *atomic.Int64) time.Duration { return time.Duration(max(min(a.Load(), b.Load()), unseen)) }
+	return latest(&s[0].granted, &s[1].granted), latest(&s[0].before, &s[1].before), latest(&s[0].released, &s[1].released)
 }
 
 // NoteGrant is to be called for every lock that the log grants, with its Redis key.
 func (r *Readings) NoteGrant(namespace, key string) {
 	r.fed.Store(true)
-	g := r.grantsOf(namespace, key)
-	g.before.Store(g.granted.Load())
-	g.granted.Store(int64(time.Since(r.start)))
+	now := int64(time.Since(r.start))
+	for _, s := range r.slotsOf(namespace, key) {
+		s.before.Store(s.granted.Load())
+		s.granted.Store(now)
+	}
 }
 
 // NoteRelease is to be called for every lock that a request releases, with its Redis key. Without
 // it any lock may have been deleted lately.
 func (r *Readings) NoteRelease(namespace, key string) {
 	r.freed.Store(true)
-	r.grantsOf(namespace, key).released.Store(int64(time.Since(r.start)))
+	now := int64(time.Since(r.start))
+	for _, s := range r.slotsOf(namespace, key) {
+		s.released.Store(now)
+	}
 }
 
 // NoteApplied is to be called with the log index of every entry that has changed locks, after
@@ -167,23 +185,22 @@ func (r *Readings) seesGrants(namespace string) bool {
 // young reports whether a lock may have been granted while an earlier try of a DEL
 // that arrives now was under way.
 func (r *Readings) young(namespace, key string) bool {
-	granted := max(r.grantsOf(namespace, key).granted.Load(), r.unseen.Load())
-	return !r.seesGrants(namespace) || time.Since(r.start)-time.Duration(granted) < RepeatedWithin
+	granted, _, _ := r.timesOf(namespace, key)
+	return !r.seesGrants(namespace) || time.Since(r.start)-granted < RepeatedWithin
 }
 
 // deletedElsewhere reports whether the lock before a young one may have been deleted
 // through another node less than [RepeatedWithin] ago: one was, and not by this address through this one.
 func (r *Readings) deletedElsewhere(k reading) bool {
-	key, unseen := k.name.text(), r.unseen.Load()
-	g := r.grantsOf(k.namespace, key)
-	released := time.Duration(max(g.released.Load(), unseen))
+	key := k.name.text()
+	_, _, released := r.timesOf(k.namespace, key)
 	if !r.young(k.namespace, key) || r.seesGrants(k.namespace) && r.freed.Load() && time.Since(r.start)-released >= RepeatedWithin {
 		return false
 	}
 	r.mu.Lock()
 	last := r.deleted.marks[k]
 	r.mu.Unlock()
-	before := time.Duration(max(g.before.Load(), unseen))
+	_, before, _ := r.timesOf(k.namespace, key)
 	return !last.released || !r.seesGrants(k.namespace) || last.at.Sub(r.start) <= before
 }
 
