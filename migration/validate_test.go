@@ -103,7 +103,8 @@ func TestValidateFindings(t *testing.T) {
 		"wrong key": {[]SourceRecord{lock("acme/app/y/default/", value("x", 1))}, []string{"acme/app/y/default/: warning wrong-key", "acme/app/y/default/: error incompatible"}, "re-key to acme/app/x/default/"},
 		"old key of a nested directory": {
 			[]SourceRecord{lock("acme/app/x/y/default", value("x/y", 1))},
-			[]string{"acme/app/x/y/default: warning old-key", "acme/app/x/y/default: error incompatible"}, "re-key to acme/app/x/y/default/",
+			[]string{"acme/app/x/y/default: warning old-key", "acme/app/x/y/default: error incompatible"},
+			"re-key to acme/app/x/y/default/",
 		},
 		"twice": {
 			[]SourceRecord{lock("acme/app/x/default", value("x", 1)), lock("acme/app/x/default/", value("x", 1))},

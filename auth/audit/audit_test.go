@@ -544,8 +544,11 @@ func TestRecordsSayWhat(t *testing.T) {
 	pull, next := lockcluster.Owner{Repo: "a/b", Pull: 7}, lockcluster.Owner{ID: "next"}
 	level := command.LevelReacquire - 1 // the last one at which a CancelWait releases locks
 	for i, req := range []lockcluster.Request{
-		lockcluster.SetConfig{Settings: []lockcluster.Setting{{Name: lockcluster.FeaturePriorities.Setting(), Value: "true"}, {Name: lockcluster.FeatureTimeouts.Setting(), Value: "true"},
-			{Name: lockcluster.FeatureBatches.Setting(), Value: "true"}}},
+		lockcluster.SetConfig{Settings: []lockcluster.Setting{
+			{Name: lockcluster.FeaturePriorities.Setting(), Value: "true"},
+			{Name: lockcluster.FeatureTimeouts.Setting(), Value: "true"},
+			{Name: lockcluster.FeatureBatches.Setting(), Value: "true"},
+		}},
 		lock("d", pull), lock("e", pull),
 		lockcluster.AcquireBatch{Locks: []lockcluster.Acquire{lock("d", next)}, Wait: true, Timeout: time.Hour},
 		lockcluster.ReleaseByPull{Namespace: "default", Repo: "a/b", Pull: 7},

@@ -190,7 +190,8 @@ func (s *site) waitBehindUser(user string) (lockcluster.Acquire, uint64) {
 	s.Eventually("all nodes have registered", func() bool { return s.Node(s.Leader()).Level() == command.LevelMax })
 	token := bytes.Repeat([]byte{7}, lockcluster.TokenHashSize)
 	s.want("n1", lockcluster.SetConfig{Settings: []lockcluster.Setting{
-		{Name: lockcluster.FeaturePriorities.Setting(), Value: "true"}, {Name: lockcluster.FeatureTimeouts.Setting(), Value: "true"},
+		{Name: lockcluster.FeaturePriorities.Setting(), Value: "true"},
+		{Name: lockcluster.FeatureTimeouts.Setting(), Value: "true"},
 		{Name: lockcluster.FeatureBatches.Setting(), Value: "true"},
 	}}, lockcluster.StatusApplied)
 	s.want("n1", lockcluster.PutUser{Name: user, Condition: lockcluster.PutIfAbsent, Role: lockcluster.RoleClient, Token: token}, lockcluster.StatusApplied)
