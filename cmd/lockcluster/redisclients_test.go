@@ -102,7 +102,8 @@ func TestRedisClients(t *testing.T) {
 	}
 	run := func(program string, arguments ...string) string {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), commandTimeout)
+		// --bigkeys makes 40,000 linearizable reads, one after the other.
+		ctx, cancel := context.WithTimeout(t.Context(), 10*commandTimeout)
 		defer cancel()
 		out, err := exec.CommandContext(ctx, program, arguments...).CombinedOutput()
 		if err != nil {
