@@ -511,16 +511,24 @@ func (w *forwarder) send(ctx context.Context, sent *batch, done func()) {
 
 // forward calls the leader. It gives up when the leader changes: a call to a
 // leader that sleeps would block everyone behind it.
+//
+// The call must arrive before the earliest deadline in it. After its deadline a Redis client
+// repeats a write at another node, under another request id, and the first must not follow
+// that. If the call is refused, the requests that still have time are sent again.
 func (w *forwarder) forward(ctx context.Context, leader leaderInfo, sent *batch) {
 	ctx, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
 	defer context.AfterFunc(leader.Ctx, cancel)()
 	batch := make([][]byte, len(sent.proposals))
+	var until time.Time
 	for i, p := range sent.proposals {
 		batch[i] = p.data
+		if until.IsZero() || !p.until.IsZero() && p.until.Before(until) {
+			until = p.until
+		}
 	}
 	w.metrics.forwarded.Add(float64(len(batch)))
-	answers, err := w.peers.Propose(ctx, leader.GRPCAddr, batch)
+	answers, err := w.peers.Propose(ctx, leader.GRPCAddr, batch, until)
 	switch {
 	case errors.Is(err, lockcluster.ErrNoLeader):
 		sent.fail(outcome{status: statusNotProposed, reason: err.Error()})

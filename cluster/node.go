@@ -305,7 +305,7 @@ type noPeers struct{}
 
 func (noPeers) Identify(func() string) {}
 
-func (noPeers) Propose(context.Context, string, [][]byte) ([][]byte, error) {
+func (noPeers) Propose(context.Context, string, [][]byte, time.Time) ([][]byte, error) {
 	return nil, lockcluster.ErrNoLeader
 }
 

@@ -20,8 +20,10 @@ type Peers interface {
 	// for all.
 	Identify(clusterID func() string)
 	// Propose asks the leader at addr to propose encoded commands and returns
-	// one encoded answer for each. The other end is [Node.ServePropose].
-	Propose(ctx context.Context, addr string, batch [][]byte) ([][]byte, error)
+	// one encoded answer for each. The other end is [Node.ServePropose]. A call that
+	// arrives after until, unless that is zero, must be refused with an error that
+	// wraps [lockcluster.ErrNoLeader].
+	Propose(ctx context.Context, addr string, batch [][]byte, until time.Time) ([][]byte, error)
 	// ReadIndex asks the leader at addr up to which log index node from must
 	// have applied to read linearizably. The other end is [Node.ServeReadIndex].
 	ReadIndex(ctx context.Context, addr, from string) (uint64, error)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lockcluster/lockcluster"
@@ -33,6 +34,36 @@ func TestLostAnswerIsRetriedExactlyOnce(t *testing.T) {
 		// A second request of this node still is a request of its own.
 		if res := mustDo(t, c, follower, acquire("acme/app", 1)); res.Status != lockcluster.StatusAlreadyHeld {
 			t.Errorf("the next request got %v", res.Status)
+		}
+	})
+}
+
+// A forwarded request is not carried out after its deadline: its client may have repeated it at another
+// node by then, and been refused. The requests that were forwarded with it are decided.
+func TestForwardedRequestEndsWithItsDeadline(t *testing.T) {
+	inBubble(t, clustertest.Options{}, func(t *testing.T, c *clustertest.Cluster) {
+		const delay, others = 300 * time.Millisecond, 8 // more than may be in flight, so some share a call
+		follower := c.Followers()[0]
+		mustDo(t, c, follower, acquire("acme/first", 1)) // now it knows the leader
+		c.Network.DelayProposals(delay)
+		var wg sync.WaitGroup
+		for i := range others {
+			wg.Go(func() {
+				res, err := c.Node(follower).Do(t.Context(), lockcluster.RequestID{}, acquire(fmt.Sprintf("acme/other-%d", i), 1))
+				if err != nil || res.Status != lockcluster.StatusGranted {
+					t.Errorf("a request with time left: %s, %v", res.Status, err)
+				}
+			})
+			synctest.Wait()
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), delay*3/2) // it ends while the request is on its way
+		defer cancel()
+		if _, err := c.Node(follower).Do(ctx, lockcluster.RequestID{}, acquire("acme/app", 1)); !errors.Is(err, lockcluster.ErrOutcomeUnknown) {
+			t.Fatalf("got %v, want %v", err, lockcluster.ErrOutcomeUnknown)
+		}
+		wg.Wait()
+		if res := mustDo(t, c, c.Leader(), acquire("acme/app", 2)); res.Status != lockcluster.StatusGranted {
+			t.Errorf("the lock is %s for pull request %d, which has given up", res.Status, res.Lock.Owner.Pull)
 		}
 	})
 }

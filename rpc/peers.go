@@ -68,10 +68,11 @@ func (p *Peers) Close() error {
 	return errors.Join(errs...)
 }
 
-// Propose has the node at addr propose a batch of encoded commands.
-func (p *Peers) Propose(ctx context.Context, addr string, batch [][]byte) ([][]byte, error) {
+// Propose has the node at addr propose a batch of encoded commands. That node refuses them if they
+// arrive after until, unless it is zero.
+func (p *Peers) Propose(ctx context.Context, addr string, batch [][]byte, until time.Time) ([][]byte, error) {
 	out := &pb.ProposeResponse{}
-	if _, err := p.Call(ctx, addr, pb.NodeService_Propose_FullMethodName, &pb.ProposeRequest{Commands: batch}, out); err != nil {
+	if _, err := p.callBy(ctx, until, addr, pb.NodeService_Propose_FullMethodName, &pb.ProposeRequest{Commands: batch}, out); err != nil {
 		return nil, err
 	}
 	if len(out.GetResults()) != len(batch) {

@@ -22,11 +22,11 @@ func TestPeers(t *testing.T) {
 	ctx := t.Context()
 	leader, follower := s.Endpoints()[0], s.Endpoints()[1]
 	batch := [][]byte{[]byte("a"), {}, []byte("\x00\xff")}
-	got, err := peers.Propose(ctx, leader, batch)
+	got, err := peers.Propose(ctx, leader, batch, time.Time{})
 	if err != nil || !slices.EqualFunc(got, batch, func(a, b []byte) bool { return string(a) == string(b) }) {
 		t.Fatalf("%q, %v", got, err)
 	}
-	_, err = peers.Propose(ctx, follower, batch)
+	_, err = peers.Propose(ctx, follower, batch, time.Time{})
 	var notLeader *lockcluster.NotLeaderError
 	if !errors.As(err, &notLeader) || notLeader.LeaderID != "n1" || notLeader.LeaderAddr != leader {
 		t.Fatalf("got %v", err)
@@ -44,7 +44,7 @@ func TestPeers(t *testing.T) {
 		t.Fatalf("%s, %v", reply, err)
 	}
 	large := make([]byte, 12<<20) // more than a client may send
-	if got, err := peers.Propose(ctx, leader, [][]byte{large}); err != nil || len(got[0]) != len(large) {
+	if got, err := peers.Propose(ctx, leader, [][]byte{large}, time.Time{}); err != nil || len(got[0]) != len(large) {
 		t.Fatalf("a large command: %v", err)
 	}
 }
@@ -62,7 +62,7 @@ func TestPeersOfAnotherCluster(t *testing.T) {
 		defer peers.Close()
 		peers.Identify(func() string { return c.id })
 		ctx := t.Context()
-		_, proposed := peers.Propose(ctx, addr, [][]byte{[]byte("a")})
+		_, proposed := peers.Propose(ctx, addr, [][]byte{[]byte("a")}, time.Time{})
 		_, read := peers.ReadIndex(ctx, addr, "n2")
 		_, noted := peers.Checkpoint(ctx, addr, 1)
 		_, reserved := peers.Reserve(ctx, addr, "default", "pr/x")

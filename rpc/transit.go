@@ -58,9 +58,23 @@ func (l *lockService) stillWaits(ctx context.Context) (bounded context.Context, 
 // call that the other node refuses because it does not know its clock, or knows it badly,
 // is sent again, but not after its time: whoever has asked for it may have given up. served reports
 // whether the method was called: then err is its error.
+//
+// The call must also arrive before the deadline of ctx. gRPC does not ensure that: it sends
+// the time that is left, which the other node counts from the arrival.
 func (p *Peers) Call(ctx context.Context, addr, method string, in, out proto.Message) (served bool, err error) {
+	return p.callBy(ctx, time.Time{}, addr, method, in, out)
+}
+
+// callBy is [Peers.Call] for a call that must also arrive by until, unless that is zero.
+func (p *Peers) callBy(ctx context.Context, until time.Time, addr, method string, in, out proto.Message) (served bool, err error) {
 	const tries = 3
 	latest := time.Now().Add(wire.TransitMax + time.Duration(proto.Size(in))*transitByte)
+	deadline, _ := ctx.Deadline()
+	for _, limit := range []time.Time{until, deadline} {
+		if !limit.IsZero() && limit.Before(latest) {
+			latest = limit
+		}
+	}
 	for try := 1; ; try++ {
 		var header metadata.MD
 		clock, start := p.clockOf(addr), time.Now()

@@ -26,7 +26,7 @@ func TestLateCallBetweenNodes(t *testing.T) {
 	defer peers.Close()
 	proposed := func() int64 { return s.Nodes[0].Proposed.Load() }
 	call := func(ctx context.Context) error {
-		_, err := peers.Propose(ctx, p.Addr(), [][]byte{[]byte("a")})
+		_, err := peers.Propose(ctx, p.Addr(), [][]byte{[]byte("a")}, time.Time{})
 		return err
 	}
 	for range 2 {
@@ -60,6 +60,48 @@ func TestLateCallBetweenNodes(t *testing.T) {
 		t.Errorf("a call that came late: %v; %d were served", err, proposed())
 	}
 }
+
+// A call between nodes that arrives after the deadline of a request in it changes nothing, also if
+// it was on its way for less than the longest transit time.
+func TestCallAfterTheDeadlineOfItsRequest(t *testing.T) {
+	s := rpctest.New(t, 1)
+	p := rpctest.NewProxy(t, s.Endpoints()[0])
+	peers := rpc.NewPeers(nil)
+	defer peers.Close()
+	batch := [][]byte{[]byte("a")}
+	propose := func(until time.Time) error {
+		_, err := peers.Propose(t.Context(), p.Addr(), batch, until)
+		return err
+	}
+	for name, call := range map[string]func(deadline time.Time) error{
+		"forwarded with others": propose,
+		"sent alone": func(deadline time.Time) error {
+			// The context does not end: the message that cancels a call may be delayed longer than the call.
+			ctx := withDeadlineOnly{t.Context(), deadline}
+			_, err := peers.Call(ctx, p.Addr(), pb.NodeService_Propose_FullMethodName, &pb.ProposeRequest{Commands: batch}, &pb.ProposeResponse{})
+			return err
+		},
+	} {
+		testutil.WaitFor(t, time.Minute, func() error { return propose(time.Now().Add(time.Minute)) })
+		before := s.Nodes[0].Proposed.Load()
+		p.Holding.Lock()
+		deadline, ended := time.Now().Add(wire.TransitMax/5), make(chan error, 1)
+		go func() { ended <- call(deadline) }()
+		<-time.After(time.Until(deadline) + time.Millisecond)
+		p.Holding.Unlock()
+		if err := <-ended; err == nil || s.Nodes[0].Proposed.Load() != before {
+			t.Errorf("%s: it was served after its deadline: %v", name, err)
+		}
+	}
+}
+
+// withDeadlineOnly is a context that reports a deadline, and does not end by it.
+type withDeadlineOnly struct {
+	context.Context
+	at time.Time
+}
+
+func (c withDeadlineOnly) Deadline() (time.Time, bool) { return c.at, true }
 
 // Behind one address there may be several nodes. A call that names another node's clock is carried out, and told this one's.
 func TestCallByTheClockOfAnotherNode(t *testing.T) {

@@ -3,10 +3,14 @@ package clustertest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/cluster"
 )
 
@@ -21,6 +25,8 @@ func raftAddr(id string) raft.ServerAddress { return raft.ServerAddress(id + ":1
 
 // Network connects the nodes.
 type Network struct {
+	delay atomic.Int64 // of forwarded requests, in nanoseconds
+
 	mu         sync.Mutex // guards what follows
 	transports map[string]*raft.InmemTransport
 	nodes      map[string]*cluster.Node
@@ -135,6 +141,9 @@ func (w *Network) LoseReplies(lose func(Call) bool) {
 	w.lose = lose
 }
 
+// DelayProposals makes forwarded requests take d to reach the leader.
+func (w *Network) DelayProposals(d time.Duration) { w.delay.Store(int64(d)) }
+
 // Calls returns how often a method of [cluster.Peers] was called.
 func (w *Network) Calls(method string) int {
 	w.mu.Lock()
@@ -204,8 +213,14 @@ func call[T any](ctx context.Context, p peers, to, method string, f func(*cluste
 func (p peers) Identify(func() string) {}
 
 // Propose implements [cluster.Peers].
-func (p peers) Propose(ctx context.Context, addr string, batch [][]byte) ([][]byte, error) {
-	return call(ctx, p, addr, "Propose", func(n *cluster.Node) ([][]byte, error) { return n.ServePropose(ctx, batch) })
+func (p peers) Propose(ctx context.Context, addr string, batch [][]byte, until time.Time) ([][]byte, error) {
+	return call(ctx, p, addr, "Propose", func(n *cluster.Node) ([][]byte, error) {
+		time.Sleep(time.Duration(p.network.delay.Load()))
+		if !until.IsZero() && time.Now().After(until) {
+			return nil, fmt.Errorf("%w: the call has arrived too late", lockcluster.ErrNoLeader)
+		}
+		return n.ServePropose(ctx, batch)
+	})
 }
 
 // ReadIndex implements [cluster.Peers].

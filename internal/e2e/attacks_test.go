@@ -195,7 +195,7 @@ func (a *target) peerCall(dial func(ctx context.Context, addr string) (net.Conn,
 func (a *target) onNodeCalls() (attacks []attack) {
 	calls := map[string]func(ctx context.Context, p *rpc.Peers, addr string) error{
 		"a forged proposal": func(ctx context.Context, p *rpc.Peers, addr string) error {
-			_, err := p.Propose(ctx, addr, [][]byte{{1}})
+			_, err := p.Propose(ctx, addr, [][]byte{{1}}, time.Time{})
 			return err
 		},
 		"a join": func(ctx context.Context, p *rpc.Peers, addr string) error {
