@@ -114,6 +114,9 @@ func dial(ctx context.Context, addr string, config *tls.Config) (net.Conn, error
 	conn := tls.Client(raw, config)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
+		if ctx.Err() != nil { // the kernel accepts connections for a paused or busy node, too
+			return nil, fmt.Errorf("no answer to the TLS handshake: %w", err)
+		}
 		return nil, fmt.Errorf("%w: %w", ErrTLS, err)
 	}
 	return conn, nil

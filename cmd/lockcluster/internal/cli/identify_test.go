@@ -65,7 +65,7 @@ func TestNodesThatAreNotTrusted(t *testing.T) {
 	} {
 		t.Run(strings.Join(c.want[:1], ""), func(t *testing.T) {
 			t.Parallel()
-			code, _, diagnostics := command(t, nil, append([]string{"locks", "list", "--timeout", "5s", "--endpoints", c.at}, c.flags...)...)
+			code, _, diagnostics := command(t, nil, append([]string{"locks", "list", "--timeout", "1m", "--endpoints", c.at}, c.flags...)...)
 			for _, want := range append(c.want, c.at) {
 				if code != 1 || !strings.Contains(diagnostics, want) {
 					t.Errorf("%q: exit code %d, want %q in %s", c.flags, code, want, diagnostics)
