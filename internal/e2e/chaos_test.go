@@ -58,6 +58,10 @@ type chaos struct {
 	ended   int // nodes that ended themselves
 }
 
+// requestsPerCluster is after how many requests a long run goes on with a new cluster. Clients keep some
+// of their locks, and each script reads all locks of a legacy Redis: one cluster would get ever slower.
+const requestsPerCluster = 20_000
+
 // Whatever happens to nodes and network, in every mode no lock is granted twice,
 // no acknowledged one is lost, and no write outlives its client.
 //
@@ -78,7 +82,17 @@ func TestChaos(t *testing.T) {
 	}
 	var report chaosReport
 	for _, m := range modes {
-		t.Run(m.name, func(t *testing.T) { report.add(m.name, m.run(t, rnd, total/len(modes))) })
+		t.Run(m.name, func(t *testing.T) {
+			for left, first := (total+len(modes)-1)/len(modes), true; first || left > 0 && !t.Failed(); first = false {
+				requests := min(left, requestsPerCluster)
+				t.Run("cluster", func(t *testing.T) {
+					done := m.run(t, rnd, requests)
+					report.add(m.name, done)
+					requests = done.requests
+				})
+				left -= requests
+			}
+		})
 	}
 	t.Log(report.String())
 }
@@ -326,6 +340,17 @@ type chaosResult struct {
 	gaps                                   map[string][]time.Duration
 }
 
+// plus returns the sum of two results.
+func (a chaosResult) plus(b chaosResult) chaosResult {
+	gaps := map[string][]time.Duration{}
+	for _, part := range []chaosResult{a, b} {
+		for fault, times := range part.gaps {
+			gaps[fault] = append(gaps[fault], times...)
+		}
+	}
+	return chaosResult{a.requests + b.requests, a.violations + b.violations, a.undecided + b.undecided, a.ended + b.ended, gaps}
+}
+
 // chaosReport is what came of all modes.
 type chaosReport struct {
 	modes   []string
@@ -336,8 +361,11 @@ func (r *chaosReport) add(mode string, res chaosResult) {
 	if r.results == nil {
 		r.results = map[string]chaosResult{}
 	}
-	r.modes = append(r.modes, mode)
-	r.results[mode] = res
+	before, known := r.results[mode]
+	if !known {
+		r.modes = append(r.modes, mode)
+	}
+	r.results[mode] = before.plus(res)
 }
 
 // String returns two tables: what was checked in each mode, and how long writes
@@ -347,21 +375,17 @@ func (r *chaosReport) String() string {
 	b.WriteString("\n")
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "mode\trequests checked\tviolations\tlocks undecided\tnodes that ended themselves")
-	all := map[string][]time.Duration{}
 	var sum chaosResult
 	for _, name := range r.modes {
 		m := r.results[name]
 		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\n", name, m.requests, m.violations, m.undecided, m.ended)
-		sum.requests, sum.violations, sum.undecided, sum.ended = sum.requests+m.requests, sum.violations+m.violations, sum.undecided+m.undecided, sum.ended+m.ended
-		for fault, gaps := range m.gaps {
-			all[fault] = append(all[fault], gaps...)
-		}
+		sum = sum.plus(m)
 	}
 	fmt.Fprintf(w, "all\t%d\t%d\t%d\t%d\n\n", sum.requests, sum.violations, sum.undecided, sum.ended)
 	_ = w.Flush()
 	fmt.Fprintln(w, "fault\ttimes\tlongest time without a write: p50\tmax")
 	for _, f := range faults {
-		if gaps := all[f.name]; len(gaps) > 0 {
+		if gaps := sum.gaps[f.name]; len(gaps) > 0 {
 			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", f.name, len(gaps), round(Percentile(gaps, 50)), round(Percentile(gaps, 100)))
 		}
 	}
