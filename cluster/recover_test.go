@@ -108,7 +108,8 @@ func TestAllNodesMove(t *testing.T) {
 func TestOneNodeMoves(t *testing.T) {
 	c := overTCP(t, storage.WAL)
 	mustDo(t, c, "n1", acquire("acme/app", 1))
-	moved := c.Followers()[0]
+	followers := c.Followers()
+	moved, other := followers[0], followers[1] // either may lead later, after an election on a busy machine
 	c.Down(moved)
 	c.Readdress([]string{moved}, []string{testutil.FreeAddr(t)})
 	to := cluster.Member{ID: moved, RaftAddr: c.RaftAddr(moved)}
@@ -127,8 +128,9 @@ func TestOneNodeMoves(t *testing.T) {
 	}
 	refused(to, "was not found at "+to.RaftAddr)
 	c.Up(moved)
-	refused(cluster.Member{ID: moved, RaftAddr: c.RaftAddr(c.Leader())}, "belongs to node "+c.Leader())
-	refused(cluster.Member{ID: c.Leader(), RaftAddr: testutil.FreeAddr(t)}, "is at "+c.RaftAddr(c.Leader()))
+	refused(cluster.Member{ID: moved, RaftAddr: c.RaftAddr(other)}, "belongs to node "+other)
+	leader := c.Leader()
+	refused(cluster.Member{ID: leader, RaftAddr: testutil.FreeAddr(t)}, "is at "+c.RaftAddr(leader))
 	if err := add(to); err != nil {
 		t.Fatal(err)
 	}
