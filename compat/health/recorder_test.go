@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/fsm/command"
 	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
@@ -236,4 +237,17 @@ func BenchmarkObserve(b *testing.B) {
 			rec.Observe(enhanced, "acquire", time.Duration(rng.IntN(20_000))*time.Microsecond, false)
 		}
 	})
+}
+
+// The two systems are compared by each type of request that clients send and both can decide.
+func TestOperationsFollowTheTableOfRequestTypes(t *testing.T) {
+	var want []string
+	for _, typ := range command.Types() {
+		if typ.Legacy && typ.ForClients() {
+			want = append(want, typ.Name)
+		}
+	}
+	if want = append(want, "read", "view", "other"); !slices.Equal(operations[:], want) {
+		t.Errorf("operations are %q, want %q", operations, want)
+	}
 }

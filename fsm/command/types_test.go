@@ -61,6 +61,17 @@ func TestNewTypesHaveALevel(t *testing.T) {
 	}
 }
 
+// A level gets no further types: nodes that were released with it would halt on them.
+func TestLevelsKeepTheirTypes(t *testing.T) {
+	got := map[int]int{}
+	for _, typ := range command.Types() {
+		got[typ.Level]++
+	}
+	if want := (map[int]int{0: 20, command.LevelQueues: 8, command.LevelUsers: 3}); !maps.Equal(got, want) {
+		t.Errorf("types by level: %v, want %v: give a new type a new level in level.go, and add that level here", got, want)
+	}
+}
+
 // The table of request types has a complete entry for each request of the log.
 func TestTableIsComplete(t *testing.T) {
 	names := map[string]bool{}
