@@ -78,7 +78,9 @@ func verifyCopy(c *Copy) error {
 	if err != nil {
 		return fmt.Errorf("open the copy: %w", err)
 	}
-	err = boltfile.Verify(f, c.meta)
+	if err = boltfile.Verify(f, c.meta); errors.Is(err, ErrDamaged) {
+		err = fmt.Errorf("%w; restore it from a backup", err)
+	}
 	return errors.Join(err, f.Close())
 }
 
