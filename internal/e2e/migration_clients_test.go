@@ -256,9 +256,9 @@ func (a *atlantis) mine(key, value string) bool {
 
 // unlock is Unlock, UnlockCommand and the end of UnlockByPull: GET, then DEL.
 func (a *atlantis) unlock(ctx context.Context, key, holder string) {
-	_, there, ok := a.get(ctx, key)
+	value, there, ok := a.get(ctx, key)
 	a.f.releasing(key, holder)
-	if !ok || !there {
+	if !ok || !there || !a.mine(key, value) { // a DEL with an unknown outcome may have released it, and another has it now
 		if !ok {
 			a.f.unanswered(key, holder)
 		}
@@ -269,6 +269,7 @@ func (a *atlantis) unlock(ctx context.Context, key, holder string) {
 	if err != nil && strings.HasPrefix(err.Error(), keptPrefix) {
 		// Another client of this address has lost the answer to its DEL just now, and this might be the repetition.
 		a.f.kept.Add(1)
+		a.f.answered(key, fmt.Sprintf("%s at n%d: del: %v", a.me(), a.node, err), asked)
 		a.unlock(ctx, key, holder)
 		return
 	}
