@@ -350,9 +350,7 @@ func TestDevTakesOverTheFileOfAnEarlierOne(t *testing.T) {
 	copyFile(t, filepath.Join(fixtures, "atlantis-0.47.1.db"), file)
 	for i := range 2 {
 		d := startDev(t, "--base-port", freeBasePort(t, 3), "--legacy-boltdb", file)
-		// A legacy system remembers no answers: after an election the text may be "had it already".
-		key := fmt.Sprintf("acme/try%d/./default/", i)
-		d.do(t, "locks", "acquire", key, "--pull", "1").want(t, 0, key)
+		d.do(t, "locks", "acquire", fmt.Sprintf("acme/try%d/./default/", i), "--pull", "1").want(t, 0, "acquired")
 		d.do(t, "locks", "get", "acme/try0/./default/").want(t, 0, "acme/try0")
 		d.interrupt(t)
 	}

@@ -57,18 +57,12 @@ func TestSwitchWaitsForANewLeader(t *testing.T) {
 	_, c := s.leader()
 	term := c.currentTerm()
 	s.Eventually("the leader has taken over", term.ready.Load)
-	sameTerm := func() {
-		if term.ctx.Err() != nil {
-			t.Skip("SKIPPED: the machine is so busy that there was an election, and this test holds on to one term")
-		}
-	}
 	term.ready.Store(false)
 	if at := term.followOnce(0); at != 0 { // the copy could arrive when the leader decides already
 		t.Errorf("a leader that is about to take over copies what the legacy system has at %d", at)
 	}
 	asked := time.Now()
 	if _, err := s.switchTo(lockcluster.SystemEnhanced); !errors.Is(err, errNotUp) || !errors.Is(err, lockcluster.ErrRefused) {
-		sameTerm()
 		t.Errorf("a leader that never takes over answered %v after %v, want %v", err, time.Since(asked), errNotUp)
 	}
 	if changes := c.history.all(); len(changes) == 0 || changes[len(changes)-1].Error == "" || len(changes) > 3 {
@@ -79,7 +73,6 @@ func TestSwitchWaitsForANewLeader(t *testing.T) {
 		// The switch and the take-over wait for the same: either may be the first.
 		release, err := term.lockChanges(t.Context())
 		if err != nil {
-			sameTerm()
 			t.Fatal(err)
 		}
 		term.takeOverAgain()
@@ -88,10 +81,9 @@ func TestSwitchWaitsForANewLeader(t *testing.T) {
 			_, err := s.switchTo(to)
 			done <- err
 		}()
-		s.Eventually("both wait for their turn", func() bool { return term.turns.Load() == 3 || term.ctx.Err() != nil })
+		s.Eventually("both wait for their turn", func() bool { return term.turns.Load() == 3 })
 		release()
 		if err := <-done; err != nil {
-			sameTerm()
 			t.Errorf("the switch to %s was not carried out by a leader that took over: %v", to, err)
 		}
 	}
