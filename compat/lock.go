@@ -123,7 +123,7 @@ func (r *LockRecord) readOwner(top object) error {
 	if repo != "" && repo != r.Key.Repo {
 		r.doubt(UncertainRepo)
 	}
-	if kind.hasSeveralNames() {
+	if kind.hasSeveralNames() && !top.has("ExactHost") { // see madeLock
 		host = "" // any
 	}
 	// Atlantis frees by the project's repository, whatever the pull says.
@@ -300,6 +300,14 @@ func ShownValue(l *lockcluster.Lock) []byte {
 	return NewLockValue(shown)
 }
 
+// madeLock is a lock value that was not written by Atlantis.
+type madeLock struct {
+	ProjectLock
+	// ExactHost keeps the owner's host where the kind of VCS would make it any host.
+	// Atlantis ignores the member.
+	ExactHost bool `json:",omitempty"`
+}
+
 // NewLockValue makes the value that a legacy store keeps for a lock that was
 // acquired without one (command line, gRPC). The same lock always gives the
 // same bytes.
@@ -332,7 +340,7 @@ func NewLockValue(l lockcluster.Lock) []byte {
 			v.User.Username = l.Owner.ID
 		}
 	}
-	raw, err := json.Marshal(v)
+	raw, err := json.Marshal(madeLock{v, v.Pull.BaseRepo.VCSHost.Type.hasSeveralNames()})
 	if err != nil {
 		panic("compat: a lock value is always JSON: " + err.Error())
 	}

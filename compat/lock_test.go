@@ -198,6 +198,10 @@ func FuzzParseLock(f *testing.F) {
 	f.Add([]byte(presentValue))
 	f.Add([]byte(`{"Project":{"RepoFullName":"o/r","Path":"."},"Pull":{"Num":4},"Env":"s"}`))
 	f.Add([]byte("\xff\xfe\x00\x01"))
+	// Each name from which a made value guesses the kind of VCS, on a host of another kind.
+	for _, host := range []string{"gitlab.example", "bitbucket.org", "bitbucket.example", "dev.azure.com", "o.visualstudio.com", "gitea.example"} {
+		f.Add(fmt.Appendf(nil, `{"Project":{"RepoFullName":"o/r","Path":"."},"Pull":{"Num":4,"BaseRepo":{"VCSHost":{"Hostname":%q}}},"Workspace":"w"}`, host))
+	}
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		r, err := ParseLock(raw)
 		if err != nil {
