@@ -51,14 +51,15 @@ type machine struct {
 	haltC chan error
 }
 
-// Start founds a cluster. It is stopped when the test ends, or by [Cluster.Stop]
-// where the test runs in a bubble.
+// Start founds a cluster. It is stopped when the test ends. A test with OnDisk calls
+// [Cluster.Stop] itself, before the directories are removed.
 func Start(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	if o.Nodes == 0 {
 		o.Nodes = 3
 	}
 	c := &Cluster{Network: newNetwork(), t: t, o: o, nodes: map[string]*machine{}}
+	t.Cleanup(c.Stop)
 	var ids []string
 	for i := range max(o.Nodes, 0) {
 		ids = append(ids, fmt.Sprintf("n%d", i+1))

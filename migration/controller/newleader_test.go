@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lockcluster/lockcluster"
@@ -50,6 +51,10 @@ func TestDoubtsWhenItHasBegunAnew(t *testing.T) {
 // A switch that is asked of a leader which has not taken over yet waits a
 // moment for it, and is refused when that does not help.
 func TestSwitchWaitsForANewLeader(t *testing.T) {
+	synctest.Test(t, switchWaitsForANewLeader) // it holds on to one term: a busy machine must not cause an election
+}
+
+func switchWaitsForANewLeader(t *testing.T) {
 	s := newSite(t, nil)
 	s.inMode(lockcluster.ModeLegacy)
 	s.mustMode(lockcluster.ModeBlueGreen, nil)
