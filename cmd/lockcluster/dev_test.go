@@ -121,6 +121,7 @@ func getJSON(t *testing.T, url string, out any) {
 
 type status struct {
 	Leader  string `json:"leader"`
+	Term    uint64 `json:"term"`
 	Members []struct {
 		ID        string `json:"id"`
 		Role      string `json:"role"`
@@ -350,8 +351,25 @@ func TestDevTakesOverTheFileOfAnEarlierOne(t *testing.T) {
 	copyFile(t, filepath.Join(fixtures, "atlantis-0.47.1.db"), file)
 	for i := range 2 {
 		d := startDev(t, "--base-port", freeBasePort(t, 3), "--legacy-boltdb", file)
-		d.do(t, "locks", "acquire", fmt.Sprintf("acme/try%d/./default/", i), "--pull", "1").want(t, 0, "acquired")
+		acquireInOneTerm(t, d, fmt.Sprintf("acme/try%d/./default/", i))
 		d.do(t, "locks", "get", "acme/try0/./default/").want(t, 0, "acme/try0")
 		d.interrupt(t)
 	}
+}
+
+// acquireInOneTerm wants a free lock to be "acquired". A legacy system remembers no answers: a
+// request that a node sends again after an election finds its own lock. Then the lock is released
+// and taken again.
+func acquireInOneTerm(t *testing.T, d *devRun, key string) {
+	t.Helper()
+	testutil.WaitFor(t, startTimeout, func() error {
+		term := clusterStatus(t, d).Term
+		a := d.do(t, "locks", "acquire", key, "--pull", "1")
+		if strings.Contains(a.stdout, "had it already") && clusterStatus(t, d).Term != term {
+			d.do(t, "locks", "release", key, "--pull", "1").want(t, 0, "released")
+			return fmt.Errorf("there was an election: %s", a)
+		}
+		a.want(t, 0, "acquired")
+		return nil
+	})
 }
