@@ -3,6 +3,7 @@ package boltfile
 import (
 	"encoding/binary"
 	"errors"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -102,5 +103,36 @@ func TestSoundFilesAreAccepted(t *testing.T) {
 		if err := errors.Join(err, db.Close()); err != nil {
 			t.Errorf("pages of %d bytes: %v", size, err)
 		}
+	}
+}
+
+// With a key in a branch page that is a little too small, all keys still ascend. But BoltDB
+// keeps the old page beside the changed one, and a deleted record is found again.
+func TestBranchKeyMustBeTheFirstOfItsPage(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "changed.db")
+	db, err := bolt.Open(path, 0o600, &bolt.Options{PageSize: testPageSize, NoSync: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var root int
+	err = errors.Join(db.Update(func(tx *bolt.Tx) error {
+		b, err := tx.CreateBucket([]byte("bucket"))
+		for k := byte(2); err == nil && k < 80; k += 2 {
+			err = b.Put([]byte{k}, make([]byte, 400))
+		}
+		return err
+	}), db.View(func(tx *bolt.Tx) error {
+		root = int(tx.Bucket([]byte("bucket")).Root())
+		return nil
+	}), db.Close())
+	file, readErr := os.ReadFile(path)
+	if _, verified := VerifyFile(path); errors.Join(err, readErr, verified) != nil {
+		t.Fatal(err, readErr, verified)
+	}
+	second := file[root*testPageSize+pageHeaderSize+elementSize:]
+	second[binary.NativeEndian.Uint32(second)]--
+	writeFile(t, path, file)
+	if _, err := VerifyFile(path); !errors.Is(err, ErrDamaged) {
+		t.Errorf("got %v, want %v", err, ErrDamaged)
 	}
 }

@@ -97,6 +97,10 @@ func (v *verifier) key(k []byte, id uint64, inBranch bool) error {
 	if order := bytes.Compare(v.last, k); v.last != nil && (order > 0 || order == 0 && !v.inBranch) {
 		return v.damaged("the keys of page %d are not in order", id)
 	}
+	if v.last != nil && v.inBranch && !bytes.Equal(v.last, k) {
+		// BoltDB finds a changed page in its parent by this key. It would keep the old page, too.
+		return v.damaged("page %d does not begin with the key that its parent has for it", id)
+	}
 	v.last, v.inBranch = k, inBranch
 	return nil
 }
