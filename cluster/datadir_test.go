@@ -295,7 +295,7 @@ func TestLoneNodeThatLostEntries(t *testing.T) {
 				cfg.LogStore = store
 				grantAndClose(t, cfg, "acme/kept")
 				lost := grantAndClose(t, cfg, "acme/lost")
-				if recoverLoneNode(t, cfg).Alone {
+				if r := recoverLoneNode(t, cfg); r.Alone || r.MembersUnknown {
 					t.Error("a node with its whole log became a new cluster")
 				}
 				loseLastEntry(t, cfg)
@@ -310,7 +310,9 @@ func TestLoneNodeThatLostEntries(t *testing.T) {
 						t.Errorf("advice %q, want %q", refused.Advice, want)
 					}
 				}
-				recoverLoneNode(t, cfg)
+				if !recoverLoneNode(t, cfg).MembersUnknown {
+					t.Error("the recovery takes it for certain that the lost entry has added no node")
+				}
 				if next := grantAndClose(t, cfg, "acme/next"); !lost.Less(next) {
 					t.Errorf("token %s after %s", next, lost)
 				}

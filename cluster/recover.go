@@ -39,6 +39,9 @@ type Recovery struct {
 	// Alone is true if too few voters are left for a majority, or if the only voter has lost the
 	// end of its log: the node goes on alone, with the data that it has.
 	Alone bool `json:"alone"`
+	// MembersUnknown is true if the only voter has lost the end of its log: the lost entries may
+	// have added nodes that are a majority without it.
+	MembersUnknown bool `json:"-"`
 	// Unconfirmed are the changes of which the node cannot know whether they were ever
 	// committed. They are in force when it goes on alone.
 	Unconfirmed []UnconfirmedChange `json:"-"`
@@ -193,11 +196,11 @@ func (r *Recovery) plan(left []Member) error {
 		}
 	}
 	// No leader can send the only voter what it has lost, and its tokens must not be granted again.
-	lostForGood := r.lostEnd && votes && voters == 1
-	if lostForGood && len(left) > 1 {
+	r.MembersUnknown = r.lostEnd && votes && voters == 1
+	if r.MembersUnknown && len(left) > 1 {
 		return refuse("node %s is the only voter and may have lost log entries: name this node only; the others join it as new nodes", r.NodeID)
 	}
-	if r.Alone = kept < voters/2+1 || lostForGood; !r.Alone {
+	if r.Alone = kept < voters/2+1 || r.MembersUnknown; !r.Alone {
 		r.Unconfirmed = nil // the next leader knows
 	} else if len(left) > 1 {
 		return refuse("%d of %d voters are no majority, and their logs may differ: go on with one node, the one whose data has the highest term, and then the highest index "+

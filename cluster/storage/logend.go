@@ -225,8 +225,8 @@ func (d *Disk) checkLogEnd(r *raft.Raft, founders int) error {
 	if voters == 1 && self != "" {
 		// The lost entries may have granted fencing tokens. Both ways raise the epoch.
 		return &DirError{
-			d.o.Dir, what + ", and there is no other node that has them",
-			fmt.Sprintf("to go on with what is left, without the locks that were acknowledged last, "+
+			d.o.Dir, what + ", and it knows no other node that has them",
+			fmt.Sprintf("if other nodes have joined this cluster, join them as a new node with a new data directory; if not, to go on with what is left, without the locks that were acknowledged last, "+
 				"run 'lockcluster cluster recover --data-dir %s %s=%s'; or start a new cluster and restore a backup", d.o.Dir, d.o.NodeID, self),
 		}
 	}

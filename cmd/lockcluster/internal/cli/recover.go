@@ -196,6 +196,9 @@ func checkOthersStopped(ctx context.Context, r *cluster.Recovery, keyFile string
 		return nil, err
 	}
 	defer func() { _ = peers.Close() }()
+	if r.MembersUnknown {
+		unknown = append(unknown, fmt.Sprintf("the log entries that %s has lost may have added nodes, which cannot be asked: if they run, two clusters would grant the same locks", r.NodeID))
+	}
 	var running []cluster.NodeStatus
 	for _, m := range r.Members {
 		if m.ID == r.NodeID && m.NewAddr != m.RaftAddr && len(r.Members) > 1 {

@@ -34,3 +34,15 @@ func TestNodeGoesOnAloneOnlyIfTheOthersAreStopped(t *testing.T) {
 		t.Errorf("no other runs: %v", err)
 	}
 }
+
+// The only voter cannot know whom the log entries that it has lost have added. That is a
+// warning, which --yes does not pass.
+func TestLostEntriesMayHaveAddedNodes(t *testing.T) {
+	for _, lost := range []bool{false, true} {
+		r := &cluster.Recovery{NodeID: "n1", Alone: true, MembersUnknown: lost, Members: []cluster.RecoveryMember{{ID: "n1", Voter: true}}}
+		unknown, err := checkOthersStopped(t.Context(), r, "")
+		if err != nil || strings.Contains(strings.Join(unknown, " "), "may have added nodes") != lost {
+			t.Errorf("lost entries: %t; got %q, %v", lost, unknown, err)
+		}
+	}
+}
