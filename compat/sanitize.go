@@ -36,8 +36,28 @@ func blank(raw []byte, parts []span) []byte {
 // and changes no other byte. It needs no JSON and understands the escapes that
 // a URL can be wrapped in: \/ and \u0040, any number of times (JSON within
 // JSON), and percent-encoding of a whole URL. JSON stays JSON. The result may
-// share raw's memory when there is nothing to remove.
-func RedactCredentials(raw []byte) []byte {
+// share raw's memory when there is nothing to remove. A text with URLs that are
+// entangled more deeply than any real ones gives an empty JSON string.
+func RedactCredentials(raw []byte) []byte { return redact(raw, redactRoundsMax) }
+
+// redactRoundsMax keeps the time of [RedactCredentials] linear.
+const redactRoundsMax = 8
+
+// redact repeats [redactOnce] until nothing is removed: what is removed from an inner URL may have
+// ended an outer one, which then goes on.
+func redact(raw []byte, rounds int) []byte {
+	for range rounds {
+		redacted := redactOnce(raw)
+		if len(redacted) == len(raw) {
+			return raw
+		}
+		raw = redacted
+	}
+	return []byte(`""`)
+}
+
+// redactOnce removes the user-info of the URLs that one reading of raw finds.
+func redactOnce(raw []byte) []byte {
 	// User-info ends with '@'. An '@' that is not plain is written with a
 	// backslash or a percent sign.
 	if bytes.IndexByte(raw, '@') < 0 && bytes.IndexByte(raw, '\\') < 0 && bytes.IndexByte(raw, '%') < 0 {

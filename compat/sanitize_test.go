@@ -82,6 +82,7 @@ func FuzzSanitizeLeavesNoCanary(f *testing.F) {
 	f.Add(`{"u":"`, "p", "x-access-token", `"}`, uint8(2))
 	f.Add("", "%2F%20", "", "?u=http://a:b@c", uint8(7))
 	f.Add("%3A%2F%2Fhttp", "", "u&", "&x=1", uint8(15))
+	f.Add("%3A//://&@/@", "", "u", "", uint8(0))
 	f.Fuzz(func(t *testing.T, before, pass, user, after string, wrap uint8) {
 		if strings.Contains(before+pass+user+after, "CANARY") {
 			t.Skip()
@@ -125,6 +126,8 @@ func FuzzSanitizeLeavesNoCanary(f *testing.F) {
 func FuzzRedactCredentials(f *testing.F) {
 	f.Add([]byte(`{"a":"https:\/\/u:t\u0040h"}`))
 	f.Add([]byte("\xff\\\\\\u00"))
+	f.Add([]byte("%3A%2F%2Fa://&@b/c@d")) // the inner URL's user-info ends the outer URL
+	f.Add([]byte("%3A//://&@/@"))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		got := RedactCredentials(raw)
 		if len(got) > len(raw) {
@@ -137,4 +140,23 @@ func FuzzRedactCredentials(f *testing.F) {
 			t.Fatalf("twice gives %q, once %q", again, got)
 		}
 	})
+}
+
+// URLs in which each one's user-info ends the one around it take several rounds. If those
+// are used up, nothing is shown.
+func TestEntangledURLsLeaveNoSecret(t *testing.T) {
+	text, colon, amp := "", ":", "&"
+	for depth := range 2 * redactRoundsMax {
+		text = colon + "//" + text + "/" + amp + canaryText + "@"
+		if depth == 0 {
+			text = "://&" + canaryText + "@"
+		}
+		colon, amp = url.QueryEscape(colon), url.QueryEscape(amp)
+		if got := RedactCredentials([]byte(text)); bytes.Contains(got, []byte(canaryText)) {
+			t.Fatalf("%s gives %s", text, got)
+		}
+	}
+	if got := string(redact([]byte(text), 2)); got != `""` {
+		t.Errorf("got %s, want an empty string", got)
+	}
 }
