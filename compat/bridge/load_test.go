@@ -277,6 +277,8 @@ func FuzzLoad(f *testing.F) {
 	f.Add("enhanced_locking: {migration: {mode: canary, canary-criteria: '[{workspace: w}]'}}")
 	f.Add("feature-flags:\n  ? [a]\n  : b\nlocks: &x {timeout: *x}")
 	f.Add("locks: {<<: {retries: 3}, timeout: !!str 30s}")
+	f.Add(`enhanced-locking: {redis-addr: ""}`)
+	f.Add("enhanced-locking: {migration: {canary-criteria: '[" + strings.Repeat("{project-name: wwwwww},", 170) + "]'}}") // its normal form is longer
 	f.Fuzz(func(t *testing.T, text string) {
 		v, err := Load([]byte(text), "f", nil)
 		if err != nil {

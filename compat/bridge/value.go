@@ -47,7 +47,10 @@ func (s *Setting) Normal(text string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		return FormatCanary(rules), nil
+		if text = FormatCanary(rules); len(text) > lockcluster.SettingSizeMax {
+			return "", fmt.Errorf("longer than %d bytes as JSON: use fewer rules", lockcluster.SettingSizeMax)
+		}
+		return text, nil
 	}
 	return "", fmt.Errorf("setting %s has no kind", s.Name)
 }

@@ -29,7 +29,9 @@ type Values map[string]Value
 func (v Values) Settings() map[string]string {
 	plain := make(map[string]string, len(v))
 	for name, value := range v {
-		plain[name] = find(name).shown(value.Text)
+		if value.Text != "" { // as if it were not given
+			plain[name] = find(name).shown(value.Text)
+		}
 	}
 	return plain
 }
