@@ -123,8 +123,10 @@ func (r *LockRecord) readOwner(top object) error {
 	if repo != "" && repo != r.Key.Repo {
 		r.doubt(UncertainRepo)
 	}
-	if kind.hasSeveralNames() && !top.has("ExactHost") { // see madeLock
-		host = "" // any
+	if kind.hasSeveralNames() {
+		if exact, _ := top.get("ExactHost"); string(exact) != "true" { // see madeLock
+			host = "" // any
+		}
 	}
 	// Atlantis frees by the project's repository, whatever the pull says.
 	r.Owner = lockcluster.Owner{Host: host, Repo: r.Key.Repo, Pull: int(num)}
@@ -183,6 +185,9 @@ func (r *LockRecord) readTime(top object) {
 		// Outside these years it is no time of Atlantis, and would not fit
 		// into nanoseconds.
 		if json.Unmarshal(v, &t) == nil && t.Year() >= 1970 && t.Year() < 2262 {
+			if _, offset := t.Zone(); max(offset, -offset) >= 24*60*60 { // Go reads such a zone, and cannot write it
+				t = t.UTC()
+			}
 			r.Time = t
 			return
 		}
@@ -272,9 +277,13 @@ func DecodeLock(raw []byte) (ProjectLock, error) {
 	if err != nil {
 		return ProjectLock{}, err
 	}
-	var l ProjectLock
+	var read struct {
+		ProjectLock
+		Time json.RawMessage // an unreadable time would end the decoding
+	}
 	// A member of another type is left out, and decoding goes on behind it.
-	_ = json.Unmarshal(raw, &l)
+	_ = json.Unmarshal(raw, &read)
+	l := read.ProjectLock
 	l.Project = Project{ProjectName: r.Key.Project, RepoFullName: r.Key.Repo, Path: r.Key.Path}
 	l.Workspace, l.Pull.Num, l.User.Username, l.Time = r.Key.Workspace, r.Owner.Pull, r.User, r.Time
 	if r.Owner.Host != "" { // of an early version, which had it elsewhere

@@ -183,7 +183,7 @@ func TestNewLockValueReadsBack(t *testing.T) {
 
 // Decoding into Atlantis's type keeps what can be read of any Atlantis version.
 func TestDecodeLockKeepsWhatItCan(t *testing.T) {
-	l, err := DecodeLock([]byte(`{"Project":{"RepoFullName":"o/r","Path":"."},"Pull":{"Num":4,"State":"open","Author":"z"},"User":{"Username":"l","Teams":7},"Env":"staging","Time":"never"}`))
+	l, err := DecodeLock([]byte(`{"Time":"never","Project":{"RepoFullName":"o/r","Path":"."},"Pull":{"Num":4,"State":"open","Author":"z"},"User":{"Username":"l","Teams":7},"Env":"staging"}`))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -250,6 +250,7 @@ func FuzzRepair(f *testing.F) {
 	f.Add(BucketLocks, "acme/app/x/default", lockValue("acme/app", "x", 1, noon, "b"))
 	f.Add(BucketPulls, "h::a/b::1", []byte(`{"Projects":[{"PolicyStatus":[{"Approvals":2}]}],"Pull":{"Num":1,"BaseRepo":{"FullName":"a/b","VCSHost":{"Hostname":"h"}}}}`))
 	f.Add(BucketCommandLocks, "apply/lock", []byte(`{"CommandName":0}`))
+	f.Add(BucketLocks, "a/b/x/w/", []byte(`{"Project":{"RepoFullName":"a/b","Path":"x"},"Pull":{"Num":1},"Workspace":"w","Time":"2024-01-01T00:00:00+24:00"}`))
 	f.Fuzz(func(t *testing.T, bucket, key string, value []byte) {
 		src := &Source{Records: []SourceRecord{{Bucket: bucket, Key: key, Value: value}}}
 		Validate(src, ValidateOptions{CheckCompatibility: true})
