@@ -73,8 +73,15 @@ func (c *Clock) Limit(ctx context.Context, latest time.Time) context.Context {
 	if c == nil {
 		return ctx
 	}
+	if time.Until(latest) > TransitMax/2 {
+		latest = c.start.Add(latest.Sub(c.start).Truncate(latestStep))
+	}
 	return metadata.AppendToOutgoingContext(ctx, latestHeader, c.text(latest))
 }
+
+// latestStep is what a distant limit is rounded down to. Calls that follow each other then
+// have the same header, which HTTP/2 sends as one byte (RFC 7541, section 6.1).
+const latestStep = 20 * time.Millisecond
 
 // Learn returns the clock that the answer to a call shows, nil if c is to be kept. start
 // is when the call began. The clock has gone on while the answer was on its way, so after

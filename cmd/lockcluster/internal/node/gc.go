@@ -24,7 +24,13 @@ const (
 	largePercent = 60
 	// heapSmallest is the heap at which Go collects first, at gcPercent.
 	heapSmallest = 4 << 20
+	// heapSampleEvery is how many allocated bytes one sample of the heap profile stands for.
+	// With Go's 512 KiB a busy node spends 1 % of its time on samples.
+	heapSampleEvery = 4 << 20
 )
+
+// The rate must be the same from the start of the process.
+func init() { runtime.MemProfileRate = heapSampleEvery }
 
 // heapTuner keeps the floor. It looks after each collection, so it costs
 // nothing between them.
