@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
+	"github.com/lockcluster/lockcluster/internal/boltfile"
 	"github.com/lockcluster/lockcluster/internal/fsync"
 )
 
@@ -155,8 +156,12 @@ func writeStart(stores Stores, g GoOn) error {
 // readTerm returns the greatest term that the node in raftPath has seen, 0 if that cannot be
 // read. Nothing is changed.
 func readTerm(raftPath string) (term uint64) {
+	path := filepath.Join(raftPath, voteFile)
+	if _, err := boltfile.VerifyFile(path); err != nil { // a page that refers to itself would end the process
+		return 0
+	}
 	_ = safely(func() error {
-		db, err := bbolt.Open(filepath.Join(raftPath, voteFile), 0o600, &bbolt.Options{ReadOnly: true, Timeout: boltOpenTimeout})
+		db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, Timeout: boltOpenTimeout})
 		if err != nil {
 			return err
 		}

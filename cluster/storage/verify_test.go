@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"os"
@@ -13,6 +14,8 @@ import (
 	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/lockcluster/lockcluster/internal/boltfile"
 )
 
 // A root of a bbolt file that was changed is found, though bbolt would open it.
@@ -208,5 +211,34 @@ func TestLostVoteIsFound(t *testing.T) {
 		if err := verifyVote(store(keys...)); !errors.Is(err, errDamaged) {
 			t.Errorf("%q: %v, want %v", keys, err, errDamaged)
 		}
+	}
+}
+
+// The term of a stopped node is not looked for in a file whose root page refers to itself.
+func TestTermIsNotReadFromADamagedFile(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, voteFile)
+	store, err := openBolt(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(store.SetUint64([]byte(keyCurrentTerm), 7), store.Close()); err != nil {
+		t.Fatal(err)
+	}
+	metas, err := boltfile.VerifyFile(path)
+	if term := readTerm(dir); err != nil || term != 7 {
+		t.Fatalf("a sound file: term %d, %v", term, err)
+	}
+	const flags, branch, firstChild = 8, 1, 24 // of a bbolt page
+	file := mustRead(t, path)
+	root := file[metas.Best.Root*uint64(metas.Best.PageSize):]
+	binary.NativeEndian.PutUint16(root[flags:], branch)
+	binary.NativeEndian.PutUint16(root[flags+2:], 1) // elements
+	binary.NativeEndian.PutUint64(root[firstChild:], metas.Best.Root)
+	if err := os.WriteFile(path, file, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if term := readTerm(dir); term != 0 {
+		t.Errorf("got term %d", term)
 	}
 }
