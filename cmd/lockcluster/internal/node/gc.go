@@ -14,8 +14,9 @@ const (
 	// meant for larger programs: a busy node with few locks uses 5 MB and makes
 	// 100 MB of garbage a second, so it would be collected ten times a second,
 	// and the stacks that each collection shrinks would grow again in between.
+	// A busy leader uses 22 MB, and with 48 MiB was collected seven times a second.
 	// Measured against 128 MiB: that costs more again, in memory touched anew.
-	heapFloor = 48 << 20
+	heapFloor = 64 << 20
 	// gcPercent is Go's own rule, which applies above the floor.
 	gcPercent = 100
 	// A large heap is nearly all locks, and grows so slowly that it is collected
