@@ -67,6 +67,8 @@ func newTemplate() *template {
 	for _, name := range []string{"create", "wrap"} {
 		t.libraries["coroutine"][name] = l.NewFunction(makesCoroutine(t.libraries["coroutine"][name].(*lua.LFunction).GFunction))
 	}
+	resume := t.libraries["coroutine"]["resume"].(*lua.LFunction).GFunction
+	t.libraries["coroutine"]["resume"] = l.NewFunction(func(l *lua.LState) int { return resumeSuspended(l, resume) })
 	add(t.libraries["math"], map[string]lua.LGFunction{"random": random, "randomseed": randomSeed})
 	add(t.libraries["redis"], redisFunctions)
 	maps.Copy(t.libraries["redis"], redisConstants())
@@ -288,15 +290,38 @@ func less(l *lua.LState) int {
 	return 1
 }
 
-// makesCoroutine counts the calls of f, which makes a coroutine.
+// makesCoroutine counts the calls of f, which makes a coroutine. A function that f returns resumes it only while it is suspended.
 func makesCoroutine(f lua.LGFunction) lua.LGFunction {
 	return func(l *lua.LState) int {
 		r := runtimeOf(l)
 		if r.coroutines++; r.coroutines > coroutinesMax {
 			l.RaiseError("a script makes at most %d coroutines", coroutinesMax)
 		}
-		return f(l)
+		n := f(l)
+		if wrapped, ok := l.Get(-1).(*lua.LFunction); ok {
+			thread, resume := wrapped.Upvalues[0].Value().(*lua.LState), wrapped.GFunction
+			wrapped.GFunction = func(l *lua.LState) int {
+				if thread.Parent != nil {
+					l.RaiseError(textNotSuspended)
+				}
+				return resume(l)
+			}
+		}
+		return n
 	}
+}
+
+// textNotSuspended refuses to resume a coroutine that waits for another: gopher-lua would recurse without end.
+const textNotSuspended = "cannot resume non-suspended coroutine"
+
+// resumeSuspended replaces coroutine.resume.
+func resumeSuspended(l *lua.LState, resume lua.LGFunction) int {
+	if l.CheckThread(1).Parent == nil {
+		return resume(l)
+	}
+	l.Push(lua.LFalse)
+	l.Push(lua.LString(textNotSuspended))
+	return 2
 }
 
 // tableConcat replaces table.concat, whose result may be long.

@@ -34,7 +34,7 @@ const (
 	coroutinesMax = 200
 	registersMin  = 512
 	registersMax  = 256 << 10
-	registersStep = 1024
+	registersStep = 16 << 10 // each step copies them all, and cannot be interrupted
 	// arrayIndexMax is the largest index that a table keeps in an array: one
 	// assignment may make that much memory.
 	arrayIndexMax = 1 << 20

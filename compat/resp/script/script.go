@@ -66,21 +66,26 @@ func compile(text, name string) (proto *lua.FunctionProto, err error) {
 	if err != nil {
 		return nil, errors.New(oneLine(err.Error()))
 	}
-	boundTailCalls(proto)
+	makeTraceable(proto)
 	return proto, nil
 }
 
-// boundTailCalls makes plain calls of tail calls, so that the depth of calls is bounded. Of an endless chain of tail calls
-// gopher-lua would write a trace when the script is stopped, with a line for each.
-func boundTailCalls(proto *lua.FunctionProto) {
+// makeTraceable prepares a function for the trace that gopher-lua writes when a script fails or is stopped. Tail calls
+// become plain calls, whose depth is bounded: an endless chain would get a line for each. Every call gets a name.
+func makeTraceable(proto *lua.FunctionProto) {
 	const operation = 26 // the bits of an instruction from here on; a return of all results follows a tail call in any case
 	for i, instruction := range proto.Code {
 		if int(instruction>>operation) == lua.OP_TAILCALL {
 			proto.Code[i] = instruction&(1<<operation-1) | uint32(lua.OP_CALL)<<operation
 		}
 	}
+	for i := range proto.DbgCalls {
+		if proto.DbgCalls[i].Name == "" { // t[""](): gopher-lua would panic
+			proto.DbgCalls[i].Name = "?"
+		}
+	}
 	for _, p := range proto.FunctionPrototypes {
-		boundTailCalls(p)
+		makeTraceable(p)
 	}
 }
 

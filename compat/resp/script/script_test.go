@@ -54,6 +54,7 @@ func TestScriptsEnd(t *testing.T) {
 		`return (("("):rep(1000000)):find("%b()")`,
 		`local t = {} for i = 1, 100000 do t[i] = i % 7 end while true do table.sort(t) table.sort(t, function(a, b) return a > b end) end`,
 		`while true do redis.call("x") end`,
+		`local t = {[""] = function() while true do end end} t[""]()`,
 		`local co = coroutine.wrap(function() while true do coroutine.yield() end end) while true do co() end`,
 		`local s = ("x"):rep(1000) while true do s:gsub(".", function(c) return c end) end`,
 		`while true do loadstring("return 1")() end`,
@@ -71,6 +72,22 @@ func TestScriptsEnd(t *testing.T) {
 		cancel()
 		if out.Kind != Error {
 			t.Errorf("%s: %+v", text, out)
+		}
+	}
+}
+
+// A coroutine that waits for another cannot be resumed, as in Lua; one that has yielded can.
+func TestOnlySuspendedCoroutinesResume(t *testing.T) {
+	for text, want := range map[string]string{
+		`local a, b a = coroutine.create(function() return coroutine.resume(b) end) b = coroutine.create(function() return coroutine.resume(a) end)
+			return select(4, coroutine.resume(a))`: textNotSuspended,
+		`local a, b a = coroutine.wrap(function() b() end) b = coroutine.wrap(function() a() end) a()`: textNotSuspended,
+		`local a = coroutine.wrap(function() return coroutine.yield("x") end) return a() .. a("y")`:    "xy",
+		`local a = coroutine.create(function() return coroutine.yield("x") end)
+			return select(2, coroutine.resume(a)) .. select(2, coroutine.resume(a, "y"))`: "xy",
+	} {
+		if got := run(t, text); !strings.Contains(got.Text, want) {
+			t.Errorf("%s: got %+v, want %q", text, got, want)
 		}
 	}
 }
