@@ -87,6 +87,9 @@ func (k *keyFlags) parse(text string) (lockcluster.Key, error) {
 		key.Path, key.Workspace, key.Project = strings.Join(parts[:n-2], "/"), parts[n-2], parts[n-1]
 	}
 	if err := checkParts(key); err != nil {
+		if k.repo == "" && strings.HasSuffix(key.Path, "/.") { // the root of a repository with a longer name
+			return key, usagef("key %q: %w; if the repository is %s, say so with --repo", text, err, path.Join(key.Repo, key.Path))
+		}
 		return key, usagef("key %q: %w", text, err)
 	}
 	return key, nil

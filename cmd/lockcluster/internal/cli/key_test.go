@@ -74,3 +74,11 @@ func TestNamespaceOfRedisDatabase(t *testing.T) {
 		}
 	}
 }
+
+// The root of a repository whose name has three parts, as in Azure DevOps, needs --repo, and the refusal says so.
+func TestKeyOfALongerRepository(t *testing.T) {
+	k := keyFlags{namespace: lockcluster.DefaultNamespace, set: func(string) bool { return false }}
+	if _, err := k.parse("org/project/repo/./default/"); err == nil || !strings.Contains(err.Error(), "if the repository is org/project/repo, say so with --repo") {
+		t.Errorf("got %v", err)
+	}
+}
