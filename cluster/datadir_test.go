@@ -19,6 +19,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/cluster/storage"
+	"github.com/lockcluster/lockcluster/fsm/state"
 )
 
 func testConfig(dir string) Config {
@@ -320,6 +321,24 @@ func TestLoneNodeThatLostEntries(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A node without others that has lost its vote starts again after a recovery, with its locks.
+func TestLoneNodeThatLostItsVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := testConfig(t.TempDir())
+		kept := grantAndClose(t, cfg, "acme/kept")
+		if err := os.Remove(filepath.Join(cfg.DataDir, "raft", "stable.db")); err != nil {
+			t.Fatal(err)
+		}
+		recoverLoneNode(t, cfg)
+		if next := grantAndClose(t, cfg, "acme/next"); !kept.Less(next) {
+			t.Errorf("token %s after %s", next, kept)
+		}
+		if mem, _, err := ReadOffline(cfg.DataDir); err != nil || state.GetStats(mem.View()).Locks != 2 {
+			t.Errorf("want both locks: %v", err)
+		}
+	})
 }
 
 // grantAndClose starts a node, takes a lock, stops the node and returns the token.

@@ -37,9 +37,9 @@ type Recovery struct {
 
 	Members []RecoveryMember `json:"members"`
 	// Alone is true if too few voters are left for a majority, or if the only voter has lost the
-	// end of its log: the node goes on alone, with the data that it has.
+	// end of its log or has a damaged store: the node goes on alone, with the data that it has.
 	Alone bool `json:"alone"`
-	// MembersUnknown is true if the only voter has lost the end of its log: the lost entries may
+	// MembersUnknown is true if the only voter may have lost the end of its log: the lost entries may
 	// have added nodes that are a majority without it.
 	MembersUnknown bool `json:"-"`
 	// Unconfirmed are the changes of which the node cannot know whether they were ever
@@ -118,10 +118,10 @@ func (r *Recovery) read() error {
 		return err
 	}
 	if info.LastIndex <= 1 { // the entry that founds a cluster is no data
-		return fmt.Errorf("the data of node %s is empty: use the data of another node", info.NodeID)
+		return fmt.Errorf("the data of node %s is empty: %s", info.NodeID, storage.AdviceOtherData)
 	}
 	if err := state.CheckInvariants(f.Store().View()); err != nil {
-		return fmt.Errorf("the state of node %s is not sound: %w; use the data of another node", info.NodeID, err)
+		return fmt.Errorf("the state of node %s is not sound: %w; %s", info.NodeID, err, storage.AdviceOtherData)
 	}
 	if entry, err := command.DecodeEntry(last); err == nil {
 		r.WrittenAt = entry.Time
@@ -196,11 +196,16 @@ func (r *Recovery) plan(left []Member) error {
 		}
 	}
 	// No leader can send the only voter what it has lost, and its tokens must not be granted again.
-	r.MembersUnknown = r.lostEnd && votes && voters == 1
-	if r.MembersUnknown && len(left) > 1 {
+	damage := r.stopped.CheckStores()
+	lostForGood := (r.lostEnd || damage != nil) && votes && voters == 1
+	if r.MembersUnknown = lostForGood; lostForGood && len(left) > 1 {
 		return refuse("node %s is the only voter and may have lost log entries: name this node only; the others join it as new nodes", r.NodeID)
 	}
-	if r.Alone = kept < voters/2+1 || r.MembersUnknown; !r.Alone {
+	if r.Alone = kept < voters/2+1 || lostForGood; !r.Alone {
+		if damage != nil {
+			return refuse("node %s would not start: %v. If the others are a majority without it, go on with them and replace it; "+
+				"if not, one node goes on alone", r.NodeID, damage)
+		}
 		r.Unconfirmed = nil // the next leader knows
 	} else if len(left) > 1 {
 		return refuse("%d of %d voters are no majority, and their logs may differ: go on with one node, the one whose data has the highest term, and then the highest index "+

@@ -324,3 +324,21 @@ func TestInterruptedRecovery(t *testing.T) {
 		t.Errorf("after it: %+v", res)
 	}
 }
+
+// A node that would not start is not told that only its addresses are new.
+func TestRecoveryRefusesANodeThatWouldNotStart(t *testing.T) {
+	c := overTCP(t, storage.WAL)
+	mustDo(t, c, "n1", acquire("acme/app", 1))
+	var left []cluster.Member
+	for _, id := range allNodes {
+		left = append(left, cluster.Member{ID: id, RaftAddr: c.RaftAddr(id)})
+	}
+	damaged := c.Leader()
+	c.Stop()
+	if err := os.Remove(filepath.Join(c.Dir(damaged), "raft", "stable.db")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := cluster.OpenRecovery(c.Dir(damaged), left); err == nil || !strings.Contains(err.Error(), "would not start: stable.db is gone") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -19,6 +19,9 @@ import (
 	"go.etcd.io/bbolt"
 )
 
+// AdviceOtherData says what to do when the data of a stopped node cannot be read.
+const AdviceOtherData = "use the data of another node, or start a new cluster and restore a backup"
+
 // OfflineInfo describes the data of a stopped node.
 type OfflineInfo struct {
 	NodeID    string `json:"node_id"`
@@ -61,7 +64,7 @@ func OpenStopped(dir string) (*Stopped, error) {
 	if err != nil {
 		return nil, err
 	}
-	id, err := readIdentity(dir, "use the data of another node")
+	id, err := readIdentity(dir, AdviceOtherData)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = &DirError{dir, "holds no " + identityFile + ": it is not the data directory of a node", "name the --data-dir of a node"}
 	}
@@ -74,6 +77,18 @@ func OpenStopped(dir string) (*Stopped, error) {
 
 // Close lets the node start again.
 func (s *Stopped) Close() { s.unlock() }
+
+// CheckStores returns why the node would refuse to start with its bbolt files, nil if it would not.
+func (s *Stopped) CheckStores() error {
+	if s.id.Fresh {
+		return nil // it makes those that are missing
+	}
+	path := filepath.Join(s.dir, raftDir)
+	if err := checkSettled(path, s.id.LogStore); err != nil {
+		return err
+	}
+	return verifyStores(path, s.id.LogStore, true)
+}
 
 // Read reads the data: restore gets the newest sound snapshot, apply every log entry after
 // it. Nothing in the directory is changed. If restore fails, the snapshot before is tried.
@@ -90,8 +105,8 @@ func (s *Stopped) Read(restore func(io.ReadCloser) error, apply func(*raft.Log) 
 	}
 	r := &offlineReader{raftPath: filepath.Join(s.dir, raftDir), info: &info, restore: restore, apply: apply}
 	if err := safely(r.read); err != nil {
-		if errors.Is(err, errDamaged) {
-			err = fmt.Errorf("%w; use the data of another node", err)
+		if errors.Is(err, errDamaged) && !strings.HasSuffix(err.Error(), AdviceOtherData) {
+			err = fmt.Errorf("%w; %s", err, AdviceOtherData)
 		}
 		return info, fmt.Errorf("read %s: %w", s.dir, err)
 	}
@@ -219,6 +234,9 @@ func (r *offlineReader) restoreAt(at snapshotAt) error {
 // openLog opens the log so that nothing in the data directory is written.
 func (r *offlineReader) openLog() (log raft.LogStore, done func() error, err error) {
 	if r.info.LogStore == BoltDB {
+		if info, err := os.Stat(filepath.Join(r.raftPath, logFile)); err == nil && info.Size() == 0 { // bbolt would write to it
+			return nil, nil, fmt.Errorf("%s: %w: it is empty", logFile, errDamaged)
+		}
 		if err := r.warnIfDamaged(verifyBolt(filepath.Join(r.raftPath, logFile))); err != nil {
 			return nil, nil, err
 		}
@@ -281,7 +299,7 @@ func (r *offlineReader) replay(log raft.LogStore) error {
 		r.info.warn("the log disagrees with the snapshot and was left out")
 		return nil
 	case logTooFarAbove:
-		return fmt.Errorf("the log begins after the newest sound snapshot at index %d: entries are missing; use the data of another node", r.info.SnapshotIndex)
+		return fmt.Errorf("the log begins after the newest sound snapshot at index %d: entries are missing; %s", r.info.SnapshotIndex, AdviceOtherData)
 	}
 	last, err := log.LastIndex()
 	if err != nil {
@@ -290,13 +308,13 @@ func (r *offlineReader) replay(log raft.LogStore) error {
 	for index := r.info.SnapshotIndex + 1; index <= last; index++ {
 		var entry raft.Log
 		if err := log.GetLog(index, &entry); err != nil {
-			return fmt.Errorf("log entry %d of %d: %w; use the data of another node", index, last, err)
+			return fmt.Errorf("log entry %d of %d: %w; %s", index, last, err, AdviceOtherData)
 		}
 		if entry.Type == raft.LogConfiguration {
 			r.info.Members = raft.DecodeConfiguration(entry.Data).Servers
 		}
 		if err := r.apply(&entry); err != nil {
-			return fmt.Errorf("log entry %d of %d: %w; use the data of another node", index, last, err)
+			return fmt.Errorf("log entry %d of %d: %w; %s", index, last, err, AdviceOtherData)
 		}
 		r.info.LastIndex, r.info.LastTerm = index, entry.Term
 		r.info.Entries++

@@ -119,7 +119,7 @@ func (s *Stopped) Resume() error {
 	}
 	if _, err := os.Stat(filepath.Join(s.dir, recoveringDir, raftDir)); errors.Is(err, fs.ErrNotExist) {
 		// What is left may be the log of an earlier recovery.
-		return &DirError{s.dir, "has lost its log", "use the data of another node"}
+		return &DirError{s.dir, "has lost its log", AdviceOtherData}
 	}
 	old, err := filepath.Glob(filepath.Join(s.dir, replacedDir+"*"))
 	if err != nil || len(old) == 0 {

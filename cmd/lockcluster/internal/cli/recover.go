@@ -39,7 +39,8 @@ Run it on each of these nodes, then start them.
 If they are not, one node goes on alone, as a new cluster with all that its data has.
 What the other nodes may have changed without it is lost: recover names the last
 changes that it cannot confirm, and asks first. New fencing tokens are greater than
-all before. Name this one node only; all others join it as new nodes.
+all before. Name this one node only; all others join it as new nodes. The node of a
+cluster of one goes on in the same way when it has lost the end of its log, or its vote.
 
 The runbooks are in docs/OPERATIONS.md.`,
 		Example: `  lockcluster cluster recover --data-dir /var/lib/lockcluster n1=10.1.0.1:7000,n2=10.1.0.2:7000,n3=10.1.0.3:7000

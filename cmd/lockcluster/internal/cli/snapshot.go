@@ -211,7 +211,8 @@ func (a *app) snapshotRestoreCommand() *cobra.Command {
 taken since the backup is lost, every lock released since is back: stop all
 Atlantis first, and look through "locks list" before you start them again.
 
-The backup is verified before anything changes. Fencing tokens keep rising.`,
+The backup is verified before anything changes. New fencing tokens are greater than
+those of this cluster and of the backup; for a new cluster see docs/OPERATIONS.md.`,
 		Args: args(1, 1),
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
