@@ -227,14 +227,17 @@ func TestPostponedRequestsKeepTheirIDs(t *testing.T) {
 		c.Eventually("all rules hold", func() bool { return c.Node(leader).Level() == command.LevelMax })
 		mustDo(t, c, leader, lockcluster.PutDocument{Namespace: lockcluster.DefaultNamespace, Key: "large", Value: make([]byte, lockcluster.ValueSizeMax)})
 		var wg sync.WaitGroup
-		for range 80 { // two entries' worth
+		release := c.Disk(leader).HangWrites()
+		for range 81 { // the first one is being written, so the others are one batch: two entries' worth
 			wg.Go(func() {
 				res, err := c.Node(leader).Do(t.Context(), noID, lockcluster.SetTTL{Namespace: lockcluster.DefaultNamespace, Key: "large", TTL: time.Hour})
 				if err != nil || res.Status != lockcluster.StatusStored {
 					t.Errorf("%s %s, %v", res.Status, res.Text, err)
 				}
 			})
+			synctest.Wait()
 		}
+		release()
 		wg.Wait()
 		if len(log.postponed) == 0 {
 			t.Error("no request was postponed")
