@@ -174,11 +174,15 @@ func TestStalledClients(t *testing.T) {
 			stalled := dialWire(t, s.Addr().String())
 			stalled.raw(c.text)
 			testutil.WaitFor(t, 20*time.Second, func() bool { return b.Used() > 0 || promtest.ToFloat64(s.metrics.stalled) > 0 })
-			for range 3 {
+			// The first answers fit into the kernel's buffers, and a SET between two of them does not have to wait.
+			sets := 0
+			testutil.WaitFor(t, 20*time.Second, func() bool {
 				if got := other.do("set", "k", value); got != "+OK" {
 					t.Errorf("got %q", got)
 				}
-			}
+				sets++
+				return sets >= 3 && promtest.ToFloat64(s.metrics.stalled) > 0
+			})
 			testutil.WaitFor(t, 20*time.Second, func() bool { return s.connCount() == 1 && b.Used() == 0 })
 			if n := promtest.ToFloat64(s.metrics.stalled); n != 1 {
 				t.Errorf("%v clients were counted", n)
