@@ -266,13 +266,12 @@ func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lo
 	var lastRes lockcluster.Result // to last, after which another target was chosen
 	for {
 		m, moved := c.changedState()
-		_, extends := req.(lockcluster.Extend)
-		if ns != "" && m.Decides(ns) != lockcluster.SystemEnhanced && !command.TypeOf(req).Legacy && !(extends && m.Mode == lockcluster.ModeGradual) {
+		if !serves(m, req, ns) {
 			now := &lockcluster.Migration{} // this node may not have heard of a switch yet
 			if err := c.node.Read(ctx, func(r state.Reader, _ uint64) { *now = state.GetMigration(r) }); err != nil {
 				return fail(m, err)
 			}
-			if m = now; m.Decides(ns) != lockcluster.SystemEnhanced {
+			if m = now; !serves(m, req, ns) {
 				return lockcluster.Result{}, fmt.Errorf("%w: in mode %s there are no queues, sessions, batches and maintenances in namespace %s: "+
 					"they need the enhanced system to decide about all locks, see \"lockcluster migration status\"", lockcluster.ErrRefused, m.Mode, ns)
 			}
@@ -317,6 +316,12 @@ func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lo
 			return fail(m, fmt.Errorf("%w: %w", lockcluster.ErrNoLeader, why))
 		}
 	}
+}
+
+// serves reports whether the system that decides about namespace ns by m takes requests of the type of req.
+func serves(m *lockcluster.Migration, req lockcluster.Request, ns string) bool {
+	_, extends := req.(lockcluster.Extend)
+	return ns == "" || m.Decides(ns) == lockcluster.SystemEnhanced || command.TypeOf(req).Legacy || extends && m.Mode == lockcluster.ModeGradual
 }
 
 // errOnce is what is told of a transaction that is too large to be tried again

@@ -29,6 +29,7 @@ func TestGradualModeKnowsSendersAndLeases(t *testing.T) {
 	s := newSite(t, nil)
 	s.inMode(lockcluster.ModeLegacy)
 	s.want("n1", lockcluster.SetConfig{Settings: []lockcluster.Setting{{Name: lockcluster.FeatureTimeouts.Setting(), Value: "true"}}}, lockcluster.StatusApplied)
+	before := s.ctl(s.Leader()).Migration()
 	s.mustMode(lockcluster.ModeGradual, func(r *lockcluster.ModeRequest) { all := uint32(100); r.Percentage = &all })
 	leased := acquire("acme/app", 0)
 	leased.Owner, leased.TTL = lockcluster.Owner{ID: "ci"}, time.Hour
@@ -40,5 +41,11 @@ func TestGradualModeKnowsSendersAndLeases(t *testing.T) {
 	if who, _ := s.senders.Load(reflect.TypeFor[lockcluster.Routed]()); who != "ann" {
 		t.Errorf("the lock was taken by %v", who)
 	}
-	s.want("n2", lockcluster.Extend{Namespace: leased.Key.Namespace, Text: leased.Key.Text(), Guard: lockcluster.Guard{Owner: &leased.Owner}}, lockcluster.StatusRenewed)
+	extend := lockcluster.Extend{Namespace: leased.Key.Namespace, Text: leased.Key.Text(), Guard: lockcluster.Guard{Owner: &leased.Owner}}
+	s.want("n2", extend, lockcluster.StatusRenewed)
+
+	behind := s.Followers()[0] // as if it had not applied the change of the mode yet
+	s.Eventually("it has the mode", func() bool { m := s.ctl(behind).Migration(); return m.Mode == lockcluster.ModeGradual && !m.GateClosed })
+	s.ctl(behind).NoteMigration(before)
+	s.want(behind, extend, lockcluster.StatusRenewed)
 }
