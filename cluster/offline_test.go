@@ -204,6 +204,12 @@ func TestReadOfflineRefuses(t *testing.T) {
 		if _, _, err := cluster.ReadOffline(c.Dir("n1")); err == nil || !strings.Contains(err.Error(), "use the data of another node") {
 			t.Errorf("a damaged entry: %v", err)
 		}
+		if err := os.Truncate(path, 0); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := cluster.ReadOffline(c.Dir("n1")); err == nil || !strings.Contains(err.Error(), "it is empty; "+storage.AdviceOtherData) {
+			t.Errorf("an empty log: %v", err)
+		}
 	})
 	var refused *storage.DirError
 	if _, _, err := cluster.ReadOffline(t.TempDir()); !errors.As(err, &refused) {

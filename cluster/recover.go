@@ -197,11 +197,11 @@ func (r *Recovery) plan(left []Member) error {
 	}
 	// No leader can send the only voter what it has lost, and its tokens must not be granted again.
 	damage := r.stopped.CheckStores()
-	lostForGood := (r.lostEnd || damage != nil) && votes && voters == 1
-	if r.MembersUnknown = lostForGood; lostForGood && len(left) > 1 {
+	r.MembersUnknown = (r.lostEnd || damage != nil) && votes && voters == 1
+	if r.MembersUnknown && len(left) > 1 {
 		return refuse("node %s is the only voter and may have lost log entries: name this node only; the others join it as new nodes", r.NodeID)
 	}
-	if r.Alone = kept < voters/2+1 || lostForGood; !r.Alone {
+	if r.Alone = kept < voters/2+1 || r.MembersUnknown; !r.Alone {
 		if damage != nil {
 			return refuse("node %s would not start: %v. If the others are a majority without it, go on with them and replace it; "+
 				"if not, one node goes on alone", r.NodeID, damage)

@@ -198,7 +198,7 @@ func checkOthersStopped(ctx context.Context, r *cluster.Recovery, keyFile string
 	}
 	defer func() { _ = peers.Close() }()
 	if r.MembersUnknown {
-		unknown = append(unknown, fmt.Sprintf("the log entries that %s has lost may have added nodes, which cannot be asked: if they run, two clusters would grant the same locks", r.NodeID))
+		unknown = append(unknown, fmt.Sprintf("the data of %s is not whole, and lost log entries may have added nodes, which cannot be asked: if they run, two clusters would grant the same locks", r.NodeID))
 	}
 	var running []cluster.NodeStatus
 	for _, m := range r.Members {
