@@ -394,7 +394,11 @@ func (n *Node) promote(ctx context.Context, id raft.ServerID) {
 	}
 	s := servers[at]
 	_, prev := n.machine.position()
-	if err := n.raft.AddVoter(s.ID, s.Address, prev, memberTimeout).Error(); err != nil {
+	promotion := n.raft.AddVoter(s.ID, s.Address, prev, memberTimeout)
+	// Raft ignores the node's answer to this entry if it arrives before raft counts the node as a voter. Where that answer
+	// is needed for a majority, only a later entry commits the promotion. Not a barrier: reads would wait for it in vain.
+	n.proposeHere(ctx, n.registration()) // if it fails, so does the promotion, or other entries are under way
+	if err := promotion.Error(); err != nil {
 		n.logger.Warn("node was not made a voter", "node", s.ID, "err", err)
 		return
 	}
