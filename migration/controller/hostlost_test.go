@@ -57,8 +57,10 @@ func TestOldCopyDoesNotCountBeforeItIsWrittenAnew(t *testing.T) {
 	for _, mode := range withMirror {
 		t.Run(mode.String(), func(t *testing.T) {
 			var stop atomic.Pointer[context.CancelFunc]
+			var ended atomic.Bool
 			step := func(name string) {
 				if cancel := stop.Load(); cancel != nil && name == "accept" {
+					ended.Store(true)
 					(*cancel)()
 				}
 			}
@@ -81,6 +83,13 @@ func TestOldCopyDoesNotCountBeforeItIsWrittenAnew(t *testing.T) {
 			_ = s.ctl("n1").Close()
 			s.Down("n1")
 			s.restart("n2", func(cfg *Config) { cfg.Attached = s.bolt(copied) })
+			// A request whose context has ended may still be applied. The call's claim would complete the acceptance.
+			s.setHooks(func(_ string, req lockcluster.Request, next func() (lockcluster.Result, error)) (lockcluster.Result, error) {
+				if _, claims := req.(lockcluster.SetConfig); claims && ended.Load() {
+					return lockcluster.Result{}, context.Canceled
+				}
+				return next()
+			}, nil, nil)
 			s.Eventually("the call ends in the middle", func() bool {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
@@ -92,11 +101,17 @@ func TestOldCopyDoesNotCountBeforeItIsWrittenAnew(t *testing.T) {
 				}
 				stop.Store(&cancel)
 				defer stop.Store(nil)
+				defer ended.Store(false)
 				_, err := s.ctl("n3").SetMode(ctx, lockcluster.ModeRequest{Mode: mode.String(), Authority: "enhanced", Force: true})
 				return err != nil && ctx.Err() != nil
 			})
+			refusal := ""
 			s.Eventually("the copy is accepted", func() bool {
 				_, err := s.accept(mode, word("enhanced", true))
+				if err != nil && err.Error() != refusal {
+					refusal = err.Error()
+					t.Log(refusal)
+				}
 				return err == nil
 			})
 			s.stillHeld()
