@@ -20,7 +20,7 @@ type MigrationMetrics struct {
 	rollbackFailures prometheus.Counter
 	rollbackFrozen   prometheus.Gauge
 	shadow           prometheus.Counter
-	divergence       [len(operations)]prometheus.Counter
+	divergence       []prometheus.Counter // as operations
 	mirrorPending    prometheus.Gauge
 	legacyRefused    prometheus.Gauge
 	gateClosed       prometheus.Histogram
@@ -59,8 +59,8 @@ func NewMigrationMetrics(r prometheus.Registerer) (*MigrationMetrics, error) {
 	divergence := auto.NewCounterVec(prometheus.CounterOpts{
 		Name: "lockcluster_shadow_divergence_total", Help: "Operations of shadow mode that the two systems answered differently.",
 	}, []string{"operation"})
-	for i, op := range operations {
-		m.divergence[i] = divergence.WithLabelValues(op)
+	for _, op := range operations {
+		m.divergence = append(m.divergence, divergence.WithLabelValues(op))
 	}
 	mode := auto.NewGaugeVec(prometheus.GaugeOpts{
 		Name: prefix + "mode", Help: "1 for the mode that the cluster is in.",

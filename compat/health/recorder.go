@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/fsm/command"
 )
 
 // What a recorder remembers: slots of slotWidth, as many as make HorizonMax.
@@ -32,9 +33,9 @@ type Recorder struct {
 
 type systemRecord struct {
 	ring     [slots]atomic.Pointer[slot]
-	mu       sync.Mutex // taken to begin a slot
-	ops      [len(operations)]operationRecord
-	all      slot // since the start; its counts wrap around
+	mu       sync.Mutex        // taken to begin a slot
+	ops      []operationRecord // as operations
+	all      slot              // since the start; its counts wrap around
 	duration prometheus.Observer
 	errors   prometheus.Counter
 }
@@ -43,10 +44,14 @@ type operationRecord struct{ count, errors atomic.Uint64 }
 
 // operations are the names that [Recorder.Observe] tells apart; any other is
 // counted as the last.
-var operations = [...]string{
-	"acquire", "release", "release-by-pull", "lock-command", "unlock-command", "put-document", "delete-document",
-	"set-ttl", "transaction", "import", "read", "view", "other",
-}
+var operations = func() (names []string) {
+	for _, t := range command.Types() {
+		if t.Legacy && t.ForClients() {
+			names = append(names, t.Name)
+		}
+	}
+	return append(names, "read", "view", "other")
+}()
 
 func operationIndex(op string) int {
 	for i, name := range operations {
@@ -75,6 +80,7 @@ func NewRecorder(r prometheus.Registerer) (*Recorder, error) {
 	rec := &Recorder{start: time.Now()}
 	for _, s := range []lockcluster.System{lockcluster.SystemEnhanced, lockcluster.SystemLegacy} {
 		of := rec.of(s)
+		of.ops = make([]operationRecord, len(operations))
 		of.duration = durations.WithLabelValues(s.String())
 		of.errors = failures.WithLabelValues(s.String())
 	}
@@ -107,9 +113,8 @@ func (r *Recorder) Pause(paused bool) { r.off.Store(paused) }
 
 // Observe notes one operation that system s took d for. It failed if it was
 // not decided or its outcome is unknown; a refusal is not a failure. op is
-// one of "acquire", "release", "release-by-pull", "lock-command",
-// "unlock-command", "put-document", "delete-document", "set-ttl", "transaction",
-// "import", "read" and "view". An unset system is left out.
+// "read", "view", or the name of a type of request that clients send and both
+// systems can decide. An unset system is left out.
 func (r *Recorder) Observe(s lockcluster.System, op string, d time.Duration, failed bool) {
 	of := r.of(s)
 	if of == nil || r.off.Load() {

@@ -147,6 +147,10 @@ var Rules = map[string]Rule{
 		Why:  "a server declares what it needs; it depends on no other server, no cluster and no migration",
 		Ours: []string{"", "fsm/state", "auth", "compat", "compat/...", "internal/..."},
 	},
+	"compat/health": {
+		Why:  "counts requests by the names in their table; it depends on no server, no cluster and no migration",
+		Ours: []string{"", "fsm/command", "fsm/state", "internal/..."},
+	},
 	"compat/locking": {
 		Why:  "the Go API of locks: a client of a cluster, like any other program",
 		Ours: []string{"", "compat", "compat/bridge", "rpc/client"},
