@@ -101,6 +101,9 @@ func newProposalFor(ctx context.Context, data []byte, req lockcluster.Request) *
 	p := newProposal(data)
 	p.urgent = command.TypeOf(req).Urgent
 	p.until, _ = ctx.Deadline()
+	if ctx.Err() != nil {
+		p.until = time.Unix(0, 0) // else the queue could send it before [proposal.await] withdraws it
+	}
 	return p
 }
 

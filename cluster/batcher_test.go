@@ -349,7 +349,28 @@ func TestAwaitSaysWhatIsKnown(t *testing.T) {
 	}
 }
 
-// What raft's errors mean for an entry (C7).
+// A request whose caller has given up is not sent, also if the queue comes to it before the caller withdraws it.
+func TestCancelledRequestIsNotSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newBatchQueue(func(_ context.Context, _ *batch, done func()) {
+			t.Error("it was sent")
+			done()
+		})
+		go q.run(t.Context())
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		p := newProposalFor(ended, nil, lockcluster.Release{})
+		if err := q.submit(p); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if o := p.await(ended); o.status != statusNotProposed {
+			t.Errorf("status %d, want that it was not proposed", o.status)
+		}
+	})
+}
+
+// What raft's errors mean for an entry.
 func TestOutcomeOfRaftErrors(t *testing.T) {
 	for err, want := range map[error]proposalStatus{
 		raft.ErrNotLeader: statusNotProposed, raft.ErrLeadershipTransferInProgress: statusNotProposed, raft.ErrAbortedByRestore: statusNotProposed,
