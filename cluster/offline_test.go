@@ -204,6 +204,13 @@ func TestReadOfflineRefuses(t *testing.T) {
 		if _, _, err := cluster.ReadOffline(c.Dir("n1")); err == nil || !strings.Contains(err.Error(), "use the data of another node") {
 			t.Errorf("a damaged entry: %v", err)
 		}
+		if err := os.Truncate(path, 2*int64(os.Getpagesize())); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := cluster.ReadOffline(c.Dir("n1")); err == nil || !strings.Contains(err.Error(), "log.db: damaged") ||
+			!strings.HasSuffix(err.Error(), " pages; "+storage.AdviceOtherData) {
+			t.Errorf("a log that is cut short: %v", err)
+		}
 		if err := os.Truncate(path, 0); err != nil {
 			t.Fatal(err)
 		}
