@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	"github.com/lockcluster/lockcluster/fsm/state"
 )
@@ -219,12 +220,14 @@ func readFrame(br *bufio.Reader, buf []byte) (kind byte, payload []byte, err err
 	if size > frameSizeMax {
 		return 0, nil, fmt.Errorf("%w: a frame of %d bytes", ErrCorruptSnapshot, size)
 	}
-	if cap(buf) < int(size) {
-		buf = make([]byte, size)
-	}
-	payload = buf[:size]
-	if _, err := io.ReadFull(br, payload); err != nil {
-		return 0, nil, fmt.Errorf("%w: it ends early: %v", ErrCorruptSnapshot, err)
+	// The length is not verified yet, so the buffer grows with what arrives.
+	for payload = buf[:0]; len(payload) < int(size); {
+		have := len(payload)
+		more := min(int(size)-have, max(have, 2*frameTarget))
+		payload = slices.Grow(payload, more)[:have+more]
+		if _, err := io.ReadFull(br, payload[have:]); err != nil {
+			return 0, nil, fmt.Errorf("%w: it ends early: %v", ErrCorruptSnapshot, err)
+		}
 	}
 	if binary.BigEndian.Uint32(head[5:9]) != frameSum(head[:5], payload) {
 		return 0, nil, fmt.Errorf("%w: checksum mismatch", ErrCorruptSnapshot)

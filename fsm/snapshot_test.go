@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -124,6 +125,19 @@ func TestRestoreRefusesDamage(t *testing.T) {
 		t.Error(err)
 	}
 	mustRestore(t, node, snapshot)
+}
+
+// A damaged length does not make a node allocate what the snapshot does not contain.
+func TestDamagedFrameLengthCostsNoMemory(t *testing.T) {
+	bad := mustPersist(t, smallState(t))
+	bad[9] = 0x0f // the first frame has 240 MiB now
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	_, err := fsm.ReadSnapshot(bytes.NewReader(bad))
+	runtime.ReadMemStats(&after)
+	if taken := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, fsm.ErrCorruptSnapshot) || taken > 16<<20 {
+		t.Errorf("%d bytes allocated for a snapshot of %d: %v", taken, len(bad), err)
+	}
 }
 
 // TestRestoreReportsSourceErrors: a source that fails, be it while it is read
