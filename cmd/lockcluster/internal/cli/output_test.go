@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/cluster"
 	"github.com/lockcluster/lockcluster/migration"
 	"github.com/lockcluster/lockcluster/migration/controller"
 )
@@ -241,5 +242,16 @@ func TestCompareOutput(t *testing.T) {
 			t.Fatal(err)
 		}
 		golden(t, "compare-"+output+".txt", out.String())
+	}
+}
+
+// The plan of recover says when the data was written only if the log still has that time.
+func TestRecoverNamesTheTimeOnlyIfKnown(t *testing.T) {
+	for at, want := range map[time.Time]string{{}: "index 7 of term 2.\n", sampleTime: "index 7 of term 2, written 2026-11-01 10:00:00Z.\n"} {
+		var out bytes.Buffer
+		recoverViewOf(&cluster.Recovery{NodeID: "n1", Alone: true, LastIndex: 7, LastTerm: 2, WrittenAt: at}).table(&out)
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("%q is not in:\n%s", want, &out)
+		}
 	}
 }

@@ -167,8 +167,11 @@ func (v recoverView) table(w io.Writer) {
 		say(w, "\nA majority of the voters is left: no lock is lost, and fencing tokens go on.\n")
 		return
 	}
-	say(w, "\n%s goes on alone. Its data ends at log index %d of term %d, written %s.\n",
-		visible(v.NodeID), v.LastIndex, v.LastTerm, shortTime(v.WrittenAt))
+	written := ""
+	if !v.WrittenAt.IsZero() {
+		written = ", written " + shortTime(v.WrittenAt)
+	}
+	say(w, "\n%s goes on alone. Its data ends at log index %d of term %d%s.\n", visible(v.NodeID), v.LastIndex, v.LastTerm, written)
 	if others := visible(strings.Join(lost, " and ")); others == "" {
 		say(w, "\nSUSPECTED LOSSES\nAll changes after that.\n")
 	} else {
