@@ -135,7 +135,7 @@ type failingLog struct{ *raft.InmemStore }
 
 func (failingLog) StoreLogs([]*raft.Log) error { return errors.New("input/output error") }
 
-// A snapshot that raft installs again and again stops the node (C14).
+// A snapshot that raft installs again and again stops the node.
 func TestRepeatedInstallHalts(t *testing.T) {
 	var halted error
 	g := newTestGuard(func(err error) { halted = err })
@@ -158,7 +158,7 @@ func TestRepeatedInstallHalts(t *testing.T) {
 	}
 }
 
-// A monotonic store says so to raft through both wrappers (C13).
+// A monotonic store says so to raft through both wrappers.
 func TestMonotonicIsForwarded(t *testing.T) {
 	for store, want := range map[string]bool{WAL: true, BoltDB: false} {
 		d, err := Open(testOptions(t.TempDir(), store))
