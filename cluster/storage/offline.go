@@ -17,8 +17,6 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	walfs "github.com/hashicorp/raft-wal/fs"
 	"go.etcd.io/bbolt"
-
-	"github.com/lockcluster/lockcluster/internal/boltfile"
 )
 
 // AdviceOtherData says what to do when the data of a stopped node cannot be read.
@@ -274,9 +272,9 @@ func (r *offlineReader) openLog() (log raft.LogStore, done func() error, err err
 }
 
 // warnIfDamaged warns of damage that the libraries ignore: they end the log there, as after
-// a crash. It returns other errors, and a damaged structure, which bbolt must not follow.
+// a crash. It returns other errors.
 func (r *offlineReader) warnIfDamaged(err error) error {
-	if !errors.Is(err, errDamaged) || errors.Is(err, boltfile.ErrDamaged) || errors.Is(err, boltfile.ErrNotBolt) {
+	if !errors.Is(err, errDamaged) {
 		return err
 	}
 	r.info.warn("the log is damaged (%v): what was written there and later may be left out, though it was acknowledged; "+

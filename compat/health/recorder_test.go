@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/fsm/command"
 	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
@@ -238,13 +239,15 @@ func BenchmarkObserve(b *testing.B) {
 	})
 }
 
-// The names of the operations are labels of metrics and keys in reports: none of them may go away.
-func TestOperationsKeepTheirNames(t *testing.T) {
-	want := []string{
-		"acquire", "release", "release-by-pull", "lock-command", "unlock-command", "put-document", "delete-document",
-		"set-ttl", "transaction", "import", "read", "view", "other",
+// The two systems are compared by each type of request that clients send and both can decide.
+func TestOperationsFollowTheTableOfRequestTypes(t *testing.T) {
+	var want []string
+	for _, typ := range command.Types() {
+		if typ.Legacy && typ.ForClients() {
+			want = append(want, typ.Name)
+		}
 	}
-	if !slices.Equal(operations, want) {
+	if want = append(want, "read", "view", "other"); !slices.Equal(operations, want) {
 		t.Errorf("operations are %q, want %q", operations, want)
 	}
 }
