@@ -11,9 +11,12 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/bbolt"
+
 	"github.com/lockcluster/lockcluster/cluster"
 	"github.com/lockcluster/lockcluster/cluster/clustertest"
 	"github.com/lockcluster/lockcluster/cluster/storage"
+	"github.com/lockcluster/lockcluster/fsm/state"
 )
 
 // contents is every file under dir with its bytes and mode.
@@ -142,6 +145,40 @@ func TestReadOfflineTellsOfADamagedLog(t *testing.T) {
 		damage(t, file, at)
 		_, info, err := cluster.ReadOffline(c.Dir("n1"))
 		if err != nil || len(info.Warnings) == 0 || !strings.Contains(info.Warnings[0], "the log is damaged") {
+			t.Errorf("%+v, %v", info, err)
+		}
+	})
+}
+
+// Damage where nothing is needed does not keep the locks from being read: it may be the only node's data.
+func TestReadOfflineSalvagesBesideDamage(t *testing.T) {
+	inBubble(t, onDisk(storage.BoltDB, snapshotting), func(t *testing.T, c *clustertest.Cluster) {
+		const locks = 40
+		for i := range locks {
+			mustDo(t, c, "n1", acquire(fmt.Sprintf("acme/app%d", i), i+1))
+		}
+		mustAgree(t, c)
+		c.Crash("n1")
+		path := filepath.Join(c.Dir("n1"), "raft", "log.db")
+		// Pages that were used and are free now become the end of the file, and are cut off.
+		db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoFreelistSync: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var size int64
+		err = errors.Join(db.Update(func(tx *bbolt.Tx) error {
+			b, err := tx.CreateBucket([]byte("filler"))
+			if err != nil {
+				return err
+			}
+			return b.Put([]byte("k"), make([]byte, 1<<20))
+		}), db.Update(func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte("filler")) }),
+			db.View(func(tx *bbolt.Tx) error { size = tx.Size(); return nil }), db.Close())
+		if err := errors.Join(err, os.Truncate(path, size-512<<10)); err != nil {
+			t.Fatal(err)
+		}
+		mem, info, err := cluster.ReadOffline(c.Dir("n1"))
+		if err != nil || state.GetStats(mem.View()).Locks != locks || !strings.Contains(strings.Join(info.Warnings, " "), "the log is damaged") {
 			t.Errorf("%+v, %v", info, err)
 		}
 	})

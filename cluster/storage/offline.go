@@ -106,7 +106,7 @@ func (s *Stopped) Read(restore func(io.ReadCloser) error, apply func(*raft.Log) 
 	r := &offlineReader{raftPath: filepath.Join(s.dir, raftDir), info: &info, restore: restore, apply: apply}
 	if err := safely(r.read); err != nil {
 		if errors.Is(err, errDamaged) && !strings.HasSuffix(err.Error(), AdviceOtherData) {
-			err = fmt.Errorf("%w; %s", err, AdviceOtherData)
+			err = fmt.Errorf("%w; %s", cmp.Or(r.damage, err), AdviceOtherData) // the cause says more than a library's panic
 		}
 		return info, fmt.Errorf("read %s: %w", s.dir, err)
 	}
@@ -141,6 +141,7 @@ type offlineReader struct {
 	info     *OfflineInfo
 	restore  func(io.ReadCloser) error
 	apply    func(*raft.Log) error
+	damage   error // found in the log's files; they are read nevertheless, because it may be where nothing is needed
 }
 
 func (r *offlineReader) read() error {
@@ -277,6 +278,7 @@ func (r *offlineReader) warnIfDamaged(err error) error {
 	if !errors.Is(err, errDamaged) {
 		return err
 	}
+	r.damage = err
 	r.info.warn("the log is damaged (%v): what was written there and later may be left out, though it was acknowledged; "+
 		"prefer another node's data", err)
 	return nil
