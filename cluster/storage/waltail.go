@@ -168,8 +168,16 @@ func (t walTail) damaged(b []byte, size int) bool {
 		return false
 	case checksumOf(b[frame:]) == crc32.Checksum(b[good:frame], castagnoli):
 		return true // all is there, but it does not begin as a commit
+	case frame == from && !beginsFrame(b[frame:]):
+		return true // a crash leaves zeros, or what was written
 	}
 	return isCommit(b[frame:]) && !sectorMissing(b, good, frame+walFrame)
+}
+
+// beginsFrame reports whether b can be the beginning of a frame, or the first bytes of that.
+func beginsFrame(b []byte) bool {
+	return isCommit(b) ||
+		(b[0] == segment.FrameEntry || b[0] == segment.FrameIndex) && b[1]|b[2]|b[3] == 0 && checksumOf(b) <= segment.MaxEntrySize
 }
 
 // entriesTo returns the end, which may lie behind that of b, of the entries from

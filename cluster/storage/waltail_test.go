@@ -134,6 +134,23 @@ func TestDamageInTheLogsTailIsFound(t *testing.T) {
 	}
 }
 
+// A crash leaves zeros or what was written. So a last commit that begins with anything else is damage, also if its
+// checksum cannot tell, because the entry before it is damaged, too.
+func TestDamageInLastEntryAndCommitIsFound(t *testing.T) {
+	_, path := aTail(t, 3)
+	whole := mustRead(t, path)
+	commit := readTail(whole, 1).good - walFrame
+	for bit := range 32 {
+		b := bytes.Clone(whole[:commit+4096])
+		b[commit-100] ^= 0x5a
+		b[commit+bit/8] ^= 1 << (bit % 8)
+		b[commit+walFrame-1] |= 0x80 // or the checksum could be the length of an entry
+		if _, damaged := damagedFrom(b, 0); !damaged {
+			t.Errorf("a change of bit %d of the commit was not found", bit)
+		}
+	}
+}
+
 // What a crash leaves of the last write is no damage: any part of its sectors, or
 // its beginning up to any byte. It is cleared, nothing before it is lost, and the
 // log goes on.
