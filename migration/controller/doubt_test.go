@@ -138,10 +138,11 @@ func TestDecisionThatCannotBeCopied(t *testing.T) {
 // cluster with little to do roll back.
 func TestClientThatHasGoneIsNoFailure(t *testing.T) {
 	recorder, err := health.NewRecorder(nil)
-	if err != nil {
+	collector, collectorErr := health.NewCollector()
+	if err := errors.Join(err, collectorErr); err != nil {
 		t.Fatal(err)
 	}
-	s := newSite(t, map[string]func(*Config){"n2": func(c *Config) { c.Recorder = recorder }})
+	s := newSite(t, map[string]func(*Config){"n2": func(c *Config) { c.Recorder, c.Collector = recorder, collector }})
 	req := acquire("acme/app", 7)
 	req.Key.Namespace = "db1" // the enhanced system decides
 	s.leader()
