@@ -67,10 +67,10 @@ func (t *term) run(ctx context.Context, c *change) error {
 	next.GateClosed = false
 	t.c.step("commit")
 	c.after, err = t.setMigration(t.ctx, closed.Epoch, next)
-	if err != nil {
+	if err != nil && !errors.Is(err, errSuperseded) {
 		// Whether it happened is in the log: this leader finds out before it
 		// opens the gate, or the next one does.
-		if c.after, err = t.settled(closed.Epoch, err); err != nil {
+		if c.after, err = t.settled(closed.Epoch, &next, err); err != nil {
 			return errors.Join(err, t.reopen(&closed, c))
 		}
 	}
@@ -127,13 +127,14 @@ func (t *term) logRemoved(into lockcluster.System, legacy state.Reader, b *batch
 	t.c.log.Warn("records that only the legacy system had are removed from it"+listed(legacy, b.deletes), "records", len(b.deletes))
 }
 
-// settled finds out whether the state was replaced in spite of an error.
-func (t *term) settled(epoch uint64, cause error) (lockcluster.Migration, error) {
+// settled finds out whether the state was replaced by next in spite of an error. The next leader
+// opens the gate, too, but gives the change up.
+func (t *term) settled(epoch uint64, next *lockcluster.Migration, cause error) (lockcluster.Migration, error) {
 	var m lockcluster.Migration
 	for {
 		err := t.c.node.Read(t.ctx, func(r state.Reader, _ uint64) { m = state.GetMigration(r) })
 		switch {
-		case err == nil && m.Epoch > epoch && !m.GateClosed:
+		case err == nil && m.Epoch > epoch && !m.GateClosed && m.Mode == next.Mode && m.ActiveSystem() == next.ActiveSystem():
 			return m, nil
 		case err == nil, t.ctx.Err() != nil:
 			return m, cause

@@ -183,6 +183,32 @@ func TestUserRemovedJustBeforeASwitch(t *testing.T) {
 	}
 }
 
+// A switch that is committed is reported as made, also if the next leader has raised the epoch before this one continues.
+func TestCommittedSwitchIsNotCalledRefused(t *testing.T) {
+	s := newSite(t, nil)
+	s.begin(lockcluster.ModeBlueGreen)
+	s.mustSwitch(lockcluster.SystemEnhanced)
+	var lost atomic.Bool
+	s.setHooks(func(node string, req lockcluster.Request, next func() (lockcluster.Result, error)) (lockcluster.Result, error) {
+		res, err := next()
+		commit := isChange(req, func(m *lockcluster.Migration) bool { return m.Active == lockcluster.SystemLegacy && !m.GateClosed })
+		if commit && res.Status == lockcluster.StatusApplied && lost.CompareAndSwap(false, true) {
+			s.handOver()
+			s.Eventually("the old leader has the next epoch", func() bool { return s.ctl(node).Migration().Epoch > res.Token.Epoch })
+		}
+		return res, err
+	}, nil, nil)
+	s.must("switch to legacy", func(*Controller) error {
+		_, err := s.switchTo(lockcluster.SystemLegacy)
+		if err != nil && lost.Load() {
+			t.Fatalf("the switch was committed: %v", err)
+		}
+		return err
+	})
+	s.want("n1", acquire("acme/app", 1), lockcluster.StatusGranted)
+	s.want("n2", acquire("acme/app", 2), lockcluster.StatusHeld)
+}
+
 // waitBehindUser adds a user, reserves a lock for a batch of that user, and queues pull 3 for it. It returns the request
 // and the ticket of pull 3.
 func (s *site) waitBehindUser(user string) (lockcluster.Acquire, uint64) {

@@ -3,6 +3,7 @@ package controller
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 
 	"github.com/lockcluster/lockcluster"
@@ -251,7 +252,7 @@ func (t *term) showDifferences(ctx context.Context, c *change, req *lockcluster.
 // system cannot be fenced, the shares are changed all the same, and this leader begins anew.
 func (t *term) setShares(ctx context.Context, c *change) (err error) {
 	defer t.stripes.lock(all)()
-	if c.after, err = t.setMigration(ctx, c.before.Epoch, c.next); err != nil {
+	if c.after, err = t.setMigration(ctx, c.before.Epoch, c.next); err != nil && !errors.Is(err, errSuperseded) {
 		return err
 	}
 	if c.waits = t.claimAttached(ctx, &c.after); c.waits != nil {

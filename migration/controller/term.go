@@ -171,6 +171,11 @@ func (t *term) reconcile(ctx context.Context, m *lockcluster.Migration) error {
 	return nil
 }
 
+// errSuperseded comes with a migration state that was committed, and replaced before it could be read: the next
+// leader has taken over.
+var errSuperseded = fmt.Errorf("%w: another leader has taken over in the middle of the change: look at \"lockcluster migration status\"",
+	lockcluster.ErrOutcomeUnknown)
+
 // setMigration replaces the migration state if its epoch is still expected, and
 // returns the new one. An unknown outcome is found out, as long as ctx lasts.
 func (t *term) setMigration(ctx context.Context, expected uint64, next lockcluster.Migration) (lockcluster.Migration, error) {
@@ -190,7 +195,9 @@ func (t *term) propose(ctx context.Context, req lockcluster.SetMigration) (lockc
 	var m lockcluster.Migration
 	t.c.node.StaleRead(func(r state.Reader, _ uint64) { m = state.GetMigration(r) })
 	if m.Epoch != res.Token.Epoch {
-		return lockcluster.Migration{}, fmt.Errorf("%w: the migration state was changed again", lockcluster.ErrRefused)
+		made := req.Next
+		made.Epoch, made.Active, made.ChangedAt, made.GradualEpoch = res.Token.Epoch, made.ActiveSystem(), m.ChangedAt, m.GradualEpoch
+		return made, errSuperseded
 	}
 	return m, nil
 }
