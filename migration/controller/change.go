@@ -21,6 +21,7 @@ type change struct {
 	// unverified leaves out what needs the legacy system.
 	unverified bool
 	reopened   bool // it was given up, and the state is what it was
+	superseded bool // it was made, and another leader has taken over since
 	// waits is why this leader could not decide right after the change was made.
 	waits error
 
@@ -67,7 +68,7 @@ func (t *term) run(ctx context.Context, c *change) error {
 	next.GateClosed = false
 	t.c.step("commit")
 	c.after, err = t.setMigration(t.ctx, closed.Epoch, next)
-	if err != nil && !errors.Is(err, errSuperseded) {
+	if c.superseded = errors.Is(err, errSuperseded); err != nil && !c.superseded {
 		// Whether it happened is in the log: this leader finds out before it
 		// opens the gate, or the next one does.
 		if c.after, err = t.settled(closed.Epoch, &next, err); err != nil {
@@ -90,6 +91,9 @@ func (t *term) run(ctx context.Context, c *change) error {
 
 // remarks says what locks wait for after a change that was made, if they do.
 func (c *change) remarks() []string {
+	if c.superseded {
+		return []string{"the change is made, and another leader has taken over since: \"lockcluster migration status\" shows the present state"}
+	}
 	if c.waits == nil || errors.Is(c.waits, lockcluster.ErrFollowed) { // an Atlantis decides, as before
 		return nil
 	}

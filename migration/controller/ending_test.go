@@ -209,6 +209,30 @@ func TestCommittedSwitchIsNotCalledRefused(t *testing.T) {
 	s.want("n2", acquire("acme/app", 2), lockcluster.StatusHeld)
 }
 
+// A leader that continues after its successor has switched back leaves the settings as that one has stored them.
+func TestLateLeaderKeepsNewerSettings(t *testing.T) {
+	s := newSite(t, nil)
+	s.begin(lockcluster.ModeBlueGreen)
+	s.mustSwitch(lockcluster.SystemEnhanced)
+	var lost atomic.Bool
+	var late atomic.Pointer[string]
+	s.setHooks(func(node string, req lockcluster.Request, next func() (lockcluster.Result, error)) (lockcluster.Result, error) {
+		if set, ok := req.(lockcluster.SetConfig); ok && late.Load() != nil && *late.Load() == node && s.Leader() != node {
+			t.Errorf("the old leader stores %v", set.Settings)
+		}
+		res, err := next()
+		commit := isChange(req, func(m *lockcluster.Migration) bool { return m.Active == lockcluster.SystemLegacy && !m.GateClosed })
+		if commit && res.Status == lockcluster.StatusApplied && lost.CompareAndSwap(false, true) {
+			s.handOver()
+			s.mustSwitch(lockcluster.SystemEnhanced)
+			s.Eventually("the old leader has the switch back", func() bool { return s.Node(node).AwaitCurrent(t.Context()) == nil })
+			late.Store(&node)
+		}
+		return res, err
+	}, nil, nil)
+	s.mustSwitch(lockcluster.SystemLegacy)
+}
+
 // waitBehindUser adds a user, reserves a lock for a batch of that user, and queues pull 3 for it. It returns the request
 // and the ticket of pull 3.
 func (s *site) waitBehindUser(user string) (lockcluster.Acquire, uint64) {

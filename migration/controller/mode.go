@@ -252,7 +252,8 @@ func (t *term) showDifferences(ctx context.Context, c *change, req *lockcluster.
 // system cannot be fenced, the shares are changed all the same, and this leader begins anew.
 func (t *term) setShares(ctx context.Context, c *change) (err error) {
 	defer t.stripes.lock(all)()
-	if c.after, err = t.setMigration(ctx, c.before.Epoch, c.next); err != nil && !errors.Is(err, errSuperseded) {
+	c.after, err = t.setMigration(ctx, c.before.Epoch, c.next)
+	if c.superseded = errors.Is(err, errSuperseded); err != nil && !c.superseded {
 		return err
 	}
 	if c.waits = t.claimAttached(ctx, &c.after); c.waits != nil {

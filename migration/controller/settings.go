@@ -141,6 +141,9 @@ func (t *term) store(ctx context.Context, changes map[string]string) error {
 // noteState makes the settings say what the migration state has become, so that
 // "config get" and a later "config set" go by the truth. The time for the change may be up.
 func (t *term) noteState(ctx context.Context, m *lockcluster.Migration) {
+	if now := t.c.Migration(); now.Epoch > m.Epoch && !sameMode(&now, m) {
+		return // a later leader has changed the state, and its settings
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.c.cfg.RequestTimeout)
 	defer cancel()
 	if err := errors.Join(t.store(ctx, bridge.ChangesTo(m, t.settings())), t.noteTaken(ctx, m)); err != nil {
