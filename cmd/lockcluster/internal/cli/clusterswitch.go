@@ -29,11 +29,12 @@ A switch to the enhanced system is refused while
 - in mode shadow there is a divergence that nobody has explained,
 - too many operations of the enhanced system fail, or are slow (the health check), or
 - the legacy system has records that cannot be read, and would stay behind.
---force leaves all of that out. It also goes on without a legacy system that does
-not answer for some seconds: locks that were taken last may be lost then. It is
-refused while an Atlantis has the file open, which would go on deciding. The way
-back asks for none of it, only for a legacy system that can be used and has been
-kept up to date. The mode is blue-green afterwards.
+--force leaves all of that out. Except in mode legacy, where the cluster has no
+copy, it also goes on without a legacy system that does not answer for some
+seconds: locks that were taken last may be lost then. It is refused while an
+Atlantis has the file open, which would go on deciding. The way back asks for none
+of it, only for a legacy system that can be used and has been kept up to date. The
+mode is blue-green afterwards.
 
 --timeout bounds how long requests may wait; when it is over the switch is given
 up. --dry-run shows what would be asked for, and changes nothing.`,
