@@ -83,10 +83,10 @@ type candidate struct {
 	form   compat.KeyForm
 }
 
-// settle chooses which record of one identity is imported: the earliest one of
+// resolveConflict chooses which record of one identity is imported: the earliest one of
 // a single pull request, or what the policy says between several. It returns
 // nil when none is.
-func (p *planner) settle(identity string, all []candidate) *candidate {
+func (p *planner) resolveConflict(identity string, all []candidate) *candidate {
 	slices.SortStableFunc(all, compareAge)
 	claims := byOwner(all)
 	if len(claims) == 1 {

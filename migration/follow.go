@@ -80,7 +80,7 @@ type Follower struct {
 	pending []sighting // changes that are not applied, the oldest first
 	stats   FollowStats
 	lag     lagCounter
-	brought string // what Apply was ever given, as [Brings] returns it
+	filter  string // what Apply was ever given, as [BloomFilter] returns it
 
 	waits waits
 
@@ -133,7 +133,7 @@ func (f *Follower) Run(ctx context.Context) (FollowStats, error) {
 	}
 	f.memo = newPlanMemo()
 	f.mu.Lock()
-	f.brought = Brings(&Plan{})
+	f.filter = BloomFilter(&Plan{})
 	f.mu.Unlock()
 	ctx, cancel := context.WithCancelCause(ctx)
 	changed := make(chan struct{}, 1)
@@ -187,11 +187,11 @@ func (f *Follower) Stats() FollowStats {
 }
 
 // Synced returns the last time at which the target had all that the source had, zero if it never
-// did, and all that it has been given since Run began: see [Brings].
-func (f *Follower) Synced() (at time.Time, brought string) {
+// did, and all that it has been given since Run began: see [BloomFilter].
+func (f *Follower) Synced() (at time.Time, filter string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.stats.SyncedAt, f.brought
+	return f.stats.SyncedAt, f.filter
 }
 
 // watch looks for changes until ctx ends.
@@ -362,7 +362,7 @@ func (f *Follower) round(ctx context.Context, before *Plan) (*Plan, string, erro
 	isNew := f.done == "" || !diff.Empty()
 	if isNew {
 		f.done = ""
-		f.brought = UniteBrought(f.brought, Brings(&Plan{Records: slices.Concat(diff.Added, diff.Changed)}))
+		f.filter = UnionOfFilters(f.filter, BloomFilter(&Plan{Records: slices.Concat(diff.Added, diff.Changed)}))
 	}
 	f.mu.Unlock()
 	if isNew {

@@ -37,7 +37,7 @@ func Outdated(plan *Plan, now *Imported, earlier []Imported, cluster state.Reade
 		case has.Request == nil:
 		case sameRequest(has.Request, rec.Request):
 			equal[rec.Identity] = true
-		case now.brought(has, earlier):
+		case now.imported(has, earlier):
 			outdated = append(outdated, has)
 		}
 	}
@@ -45,8 +45,8 @@ func Outdated(plan *Plan, now *Imported, earlier []Imported, cluster state.Reade
 		if rec.Bucket != BucketPulls || len(plan.Records) == 0 {
 			continue
 		}
-		others := slices.ContainsFunc(earlier, func(e Imported) bool { return !e.isSource(now) && e.mayHaveBrought(rec) })
-		if !others && slices.ContainsFunc(earlier, func(e Imported) bool { return e.isSource(now) && e.surelyBrought(rec) }) {
+		others := slices.ContainsFunc(earlier, func(e Imported) bool { return !e.isSource(now) && e.mayContain(rec) })
+		if !others && slices.ContainsFunc(earlier, func(e Imported) bool { return e.isSource(now) && e.probablyContains(rec) }) {
 			outdated = append(outdated, rec)
 		}
 	}
@@ -59,15 +59,15 @@ func Outdated(plan *Plan, now *Imported, earlier []Imported, cluster state.Reade
 	return outdated, taken
 }
 
-// brought reports whether a cluster has a record from an earlier import of this source, and
+// imported reports whether a cluster has a record from an earlier import of this source, and
 // not of another one. Of a pull status only the latest counts, wherever it is from.
-func (i *Imported) brought(rec PlanRecord, earlier []Imported) bool {
+func (i *Imported) imported(rec PlanRecord, earlier []Imported) bool {
 	if rec.Bucket == BucketPulls {
 		return true
 	}
 	if lock, ok := rec.Request.(lockcluster.Acquire); ok && lock.Owner.ID != "" {
 		return false // no Atlantis has taken it
 	}
-	from := slices.DeleteFunc(slices.Clone(earlier), func(e Imported) bool { return !e.mayHaveBrought(rec) })
+	from := slices.DeleteFunc(slices.Clone(earlier), func(e Imported) bool { return !e.mayContain(rec) })
 	return len(from) > 0 && !slices.ContainsFunc(from, func(e Imported) bool { return !e.isSource(i) })
 }

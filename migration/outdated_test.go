@@ -40,7 +40,7 @@ func TestOutdated(t *testing.T) {
 	}{
 		{"the same source", []Imported{this}, []string{had[1].Key, had[3].Key}, nil},
 		{"another one, too", []Imported{this, {Origin: "another", At: noon}}, []string{had[3].Key}, nil},
-		{"another one, which did not bring it", []Imported{this, {Origin: "another", At: noon, Brought: Brings(&Plan{})}}, []string{had[1].Key, had[3].Key}, nil},
+		{"another one, which did not bring it", []Imported{this, {Origin: "another", At: noon, Filter: BloomFilter(&Plan{})}}, []string{had[1].Key, had[3].Key}, nil},
 		{"long before the locks were taken", []Imported{{Origin: "this", At: noon.Add(-time.Hour)}}, []string{had[1].Key, had[3].Key}, []string{had[1].Key}},
 	} {
 		outdated, taken := Outdated(now, &this, test.earlier, c.mem.View())
@@ -70,7 +70,7 @@ func TestOutdatedAndGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	brought := func(origin string, records ...SourceRecord) Imported {
-		return Imported{Origin: origin, At: noon, Brought: Brings(mustPlan(t, PlanOptions{}, records...))}
+		return Imported{Origin: origin, At: noon, Filter: BloomFilter(mustPlan(t, PlanOptions{}, records...))}
 	}
 	all := brought("this", status(1), status(2), apply(noon))
 	crowded := make([]SourceRecord, 5000)

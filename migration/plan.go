@@ -180,16 +180,16 @@ func (p *planner) locks(records []SourceRecord) {
 		groups[identity] = append(groups[identity], candidate{source: r, lock: rec, form: compat.CheckKey(r.Key, rec.Key)})
 	}
 	slices.Sort(order)
-	var settled []candidate
+	var resolved []candidate
 	for _, identity := range order {
-		if c := p.settle(identity, groups[identity]); c != nil {
-			settled = append(settled, *c)
+		if c := p.resolveConflict(identity, groups[identity]); c != nil {
+			resolved = append(resolved, *c)
 		}
 	}
 	if !p.options.allHosts {
-		settled = p.ofOneHost(settled)
+		resolved = p.ofOneHost(resolved)
 	}
-	for _, c := range settled {
+	for _, c := range resolved {
 		p.lock(c.lock.Key.Text(), c)
 	}
 }

@@ -46,9 +46,9 @@ type Imported struct {
 	At         time.Time `json:"at"`               // what the source got later is not in the cluster from there
 	OnConflict string    `json:"on_conflict"`
 	Complete   bool      `json:"complete"` // it came to its end
-	// Brought tells what it did not bring, see [Brings]; empty: that is not known. Of a
-	// source that is followed it is about all that it ever had.
-	Brought string `json:"brought,omitempty"`
+	// Filter is the [BloomFilter] of the imported records; empty if they are unknown. For a
+	// followed source it covers every record that the source ever had.
+	Filter string `json:"brought,omitempty"`
 }
 
 // IsSource reports whether two imports are of one source.
@@ -121,7 +121,7 @@ func AllImports(memory []Remembered) (all []Imported) {
 func NoteImported(memory []Remembered, now Imported) (value string, outdated []string, err error) {
 	b, err := json.Marshal([]Imported{now})
 	if err == nil && len(b) > importsSizeMax {
-		now.Brought = ""
+		now.Filter = ""
 		b, err = json.Marshal([]Imported{now})
 	}
 	switch {
@@ -194,7 +194,7 @@ func Reimported(src *Source, plan *Plan, now *Imported, earlier []Imported, clus
 		if had[i] {
 			continue
 		}
-		if j := slices.IndexFunc(imports, func(j earlierImport) bool { return j.gone(i, rec) && j.before.mayHaveBrought(rec) }); j >= 0 {
+		if j := slices.IndexFunc(imports, func(j earlierImport) bool { return j.gone(i, rec) && j.before.mayContain(rec) }); j >= 0 {
 			back = append(back, ReimportedRecord{rec, imports[j].before})
 		}
 	}

@@ -24,7 +24,7 @@ func TestBroughtBack(t *testing.T) {
 	broken.Complete = false
 	// Two that are known to have brought what they did: one left b out, which two claimed.
 	keeps := func(i Imported, of ...SourceRecord) Imported {
-		i.Brought = Brings(mustPlan(t, PlanOptions{}, of...))
+		i.Filter = BloomFilter(mustPlan(t, PlanOptions{}, of...))
 		return i
 	}
 	bAgain := SourceRecord{Bucket: BucketLocks, Key: "acme/app/b/default", Value: lockValue("acme/app", "b", 7, noon.Add(time.Minute), "")}
@@ -96,7 +96,7 @@ func TestBroughtBack(t *testing.T) {
 			var got []string
 			for _, rec := range back {
 				got = append(got, rec.Request.(lockcluster.Acquire).Key.Path)
-				if !rec.From.mayHaveBrought(rec.PlanRecord) || len(test.earlier) == 1 && rec.From.Origin != test.earlier[0].Origin {
+				if !rec.From.mayContain(rec.PlanRecord) || len(test.earlier) == 1 && rec.From.Origin != test.earlier[0].Origin {
 					t.Errorf("%s is said to be from %s", rec.Identity, rec.From.Origin)
 				}
 			}
@@ -116,10 +116,10 @@ func TestBrings(t *testing.T) {
 		for i := range n {
 			plan.Records = append(plan.Records, record(i))
 		}
-		im := Imported{Origin: strings.Repeat("o", 500), Brought: Brings(plan)}
+		im := Imported{Origin: strings.Repeat("o", 500), Filter: BloomFilter(plan)}
 		wrong := 0
 		for i := range 2 * n {
-			switch may := im.mayHaveBrought(record(i)); {
+			switch may := im.mayContain(record(i)); {
 			case i < n && !may:
 				t.Fatalf("of %d: record %d was brought, and is unknown", n, i)
 			case i >= n && may:
@@ -135,17 +135,17 @@ func TestBrings(t *testing.T) {
 		}
 	}
 	one, other := PlanRecord{Identity: "one"}, PlanRecord{Identity: "other"}
-	brought := Brings(&Plan{Records: []PlanRecord{one}})
-	both := Imported{Brought: UniteBrought(brought, Brings(&Plan{Records: []PlanRecord{other}}))}
-	if !both.mayHaveBrought(one) || !both.mayHaveBrought(other) || both.mayHaveBrought(PlanRecord{Identity: "none"}) {
+	brought := BloomFilter(&Plan{Records: []PlanRecord{one}})
+	both := Imported{Filter: UnionOfFilters(brought, BloomFilter(&Plan{Records: []PlanRecord{other}}))}
+	if !both.mayContain(one) || !both.mayContain(other) || both.mayContain(PlanRecord{Identity: "none"}) {
 		t.Error("two imports do not know together what each of them has brought, and nothing else")
 	}
 	for _, unknown := range []string{"", "?", "AAAA"} {
-		if got := UniteBrought(brought, unknown); got != "" {
+		if got := UnionOfFilters(brought, unknown); got != "" {
 			t.Errorf("of an import with %q it is known what it brought", unknown)
 		}
 	}
-	long := Imported{Origin: strings.Repeat("o", importsSizeMax-200), Brought: strings.Repeat("x", 1000)}
+	long := Imported{Origin: strings.Repeat("o", importsSizeMax-200), Filter: strings.Repeat("x", 1000)}
 	if value, _, err := NoteImported(nil, long); err != nil || strings.Contains(value, "xxx") {
 		t.Errorf("a long name of a source leaves no room: %v", err)
 	}

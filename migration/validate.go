@@ -106,7 +106,7 @@ func Validate(src *Source, o ValidateOptions) *ValidationReport {
 	for _, r := range records {
 		v.record(r)
 	}
-	v.settled(plan)
+	v.checkPlan(plan)
 	v.report.Digest = plan.DryRun().Digest
 	v.report.count()
 	return v.report
@@ -229,8 +229,8 @@ func (v *validator) pull(r SourceRecord, ref SourceRef) string {
 	return key
 }
 
-// settled adds what only the plan of all records knows.
-func (v *validator) settled(plan *Plan) {
+// checkPlan adds what only the plan of all records knows.
+func (v *validator) checkPlan(plan *Plan) {
 	for _, q := range plan.Quarantined {
 		kind, repair := FindUnreadable, "leave it out"
 		if q.Bucket == BucketCommandLocks && v.identified(q) {

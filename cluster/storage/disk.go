@@ -105,7 +105,7 @@ func (d *Disk) open() error {
 	if d.space != nil {
 		d.space.measure(d.snaps.lastSize.Load())
 	}
-	d.votes = &voteGuard{end: d.log.end, settle: func() error {
+	d.votes = &voteGuard{end: d.log.end, clearFresh: func() error {
 		return d.dir.change(func(id *identity) { id.Fresh = false })
 	}}
 	d.votes.fresh.Store(d.dir != nil && d.dir.identity().Fresh)

@@ -92,8 +92,8 @@ func TestVoteOfNodeThatLacksEntries(t *testing.T) {
 // itself and for others; after that it votes freely.
 func TestVoteGuard(t *testing.T) {
 	last := uint64(1)
-	settled := 0
-	g := &voteGuard{lastIndex: func() uint64 { return last }, settle: func() error { settled++; return nil }}
+	cleared := 0
+	g := &voteGuard{lastIndex: func() uint64 { return last }, clearFresh: func() error { cleared++; return nil }}
 	g.fresh.Store(true)
 	if g.mayVote(2) == nil {
 		t.Error("it voted before it could see for whom")
@@ -112,11 +112,11 @@ func TestVoteGuard(t *testing.T) {
 		t.Error("it voted for itself with a part of a log")
 	}
 	last = 1
-	if err := g.mayVote(4); err != nil || settled != 1 {
+	if err := g.mayVote(4); err != nil || cleared != 1 {
 		t.Errorf("first election: %v", err)
 	}
 	last = 100
-	if err := g.mayVote(5); err != nil || settled != 1 {
+	if err := g.mayVote(5); err != nil || cleared != 1 {
 		t.Errorf("later election: %v", err)
 	}
 }

@@ -84,7 +84,7 @@ func (s *Stopped) CheckStores() error {
 		return nil // it makes those that are missing
 	}
 	path := filepath.Join(s.dir, raftDir)
-	if err := checkSettled(path, s.id.LogStore); err != nil {
+	if err := checkFilesExist(path, s.id.LogStore); err != nil {
 		return err
 	}
 	return verifyStores(path, s.id.LogStore, true)

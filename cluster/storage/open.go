@@ -32,20 +32,20 @@ const (
 // is held already, so it can only be a tool that has the file open.
 const boltOpenTimeout = 2 * time.Second
 
-// openStores opens the stores in the data directory. A settled node has voted and
+// openStores opens the stores in the data directory. A node that has held data has voted and
 // acknowledged: all its files must be there.
-func openStores(o Options, settled bool) (s Stores, space *diskSpace, closers []io.Closer, err error) {
+func openStores(o Options, heldData bool) (s Stores, space *diskSpace, closers []io.Closer, err error) {
 	fail := func(what string, err error) (Stores, *diskSpace, []io.Closer, error) {
 		_ = closeAll(closers) // the error of the opening counts
 		return Stores{}, nil, nil, &DirError{o.Dir, fmt.Sprintf("open %s: %v", what, err), adviceFor(err, "if the data is damaged, "+adviceReplace)}
 	}
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // see safely
 	path := o.raftPath()
-	if settled {
-		err = checkSettled(path, o.LogStore)
+	if heldData {
+		err = checkFilesExist(path, o.LogStore)
 	}
 	if err == nil {
-		err = verifyStores(path, o.LogStore, settled)
+		err = verifyStores(path, o.LogStore, heldData)
 	}
 	if err != nil {
 		return fail("stores", err)
@@ -85,7 +85,7 @@ func openStores(o Options, settled bool) (s Stores, space *diskSpace, closers []
 		if err := os.MkdirAll(walPath, 0o700); err != nil {
 			return fail("log store", err)
 		}
-		if free, err := diskspace.Free(path); settled && err == nil && free < walSegmentSpace {
+		if free, err := diskspace.Free(path); heldData && err == nil && free < walSegmentSpace {
 			if err := shortenLog(walPath, snapshots); err != nil {
 				return fail("log store", err)
 			}
@@ -107,10 +107,10 @@ func openStores(o Options, settled bool) (s Stores, space *diskSpace, closers []
 	return s, space, closers, nil
 }
 
-// checkSettled refuses missing files, which raft would silently make again: without its
+// checkFilesExist refuses missing files, which raft would silently make again: without its
 // stable store a node could vote twice in one term, without its log it would lack what it
 // acknowledged.
-func checkSettled(path, logStore string) error {
+func checkFilesExist(path, logStore string) error {
 	for _, f := range boltFiles(logStore) {
 		info, err := os.Stat(filepath.Join(path, f))
 		switch {
@@ -168,16 +168,16 @@ func openBolt(path string) (store *raftboltdb.BoltStore, err error) {
 // looked for before they open the files.
 var errDamaged = errors.New("damaged")
 
-// verifyStores refuses such damage in the bbolt files of a node. A settled one has
-// them all.
-func verifyStores(path, logStore string, settled bool) error {
+// verifyStores refuses such damage in the bbolt files of a node. One that has held data
+// has them all.
+func verifyStores(path, logStore string, heldData bool) error {
 	for _, name := range boltFiles(logStore) {
 		err := verifyBolt(filepath.Join(path, name))
-		if err != nil && (settled || !errors.Is(err, os.ErrNotExist)) {
+		if err != nil && (heldData || !errors.Is(err, os.ErrNotExist)) {
 			return err
 		}
 	}
-	if !settled {
+	if !heldData {
 		return nil
 	}
 	return verifyVote(filepath.Join(path, voteFile))

@@ -119,13 +119,13 @@ const bootstrapIndex = 1
 
 // voteGuard refuses votes of a fresh node.
 type voteGuard struct {
-	fresh     atomic.Bool
-	founds    atomic.Bool   // no founder has more than the bootstrap entry
-	listening atomic.Bool   // the observer is registered
-	lastIndex func() uint64 // of this node's log
-	settle    func() error  // makes the node durably not fresh
-	end       *logEnd
-	stands    func() bool // raft is a candidate: the vote is for this node
+	fresh      atomic.Bool
+	founds     atomic.Bool   // no founder has more than the bootstrap entry
+	listening  atomic.Bool   // the observer is registered
+	lastIndex  func() uint64 // of this node's log
+	clearFresh func() error  // makes the node durably not fresh
+	end        *logEnd
+	stands     func() bool // raft is a candidate: the vote is for this node
 
 	// asked is the request that raft is looking at, nil before the first.
 	asked atomic.Pointer[raft.RequestVoteRequest]
@@ -171,7 +171,7 @@ func (g *voteGuard) done() error {
 	if !g.fresh.Load() {
 		return nil
 	}
-	if err := g.settle(); err != nil {
+	if err := g.clearFresh(); err != nil {
 		return fmt.Errorf("write %s: %w", identityFile, err)
 	}
 	g.fresh.Store(false)

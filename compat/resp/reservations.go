@@ -50,9 +50,9 @@ type ReservationTable struct {
 type reservationKey struct{ namespace, key string }
 
 type reservation struct {
-	key     reservationKey
-	until   time.Time
-	settled chan struct{} // made by the first who waits
+	key   reservationKey
+	until time.Time
+	done  chan struct{} // made by the first waiter
 }
 
 // NewReservationTable returns an empty table. lookup reports whether key (a Redis
@@ -76,7 +76,7 @@ func (t *ReservationTable) Reserve(ctx context.Context, namespace, key string) b
 	now := time.Now()
 	last := now.Add(2 * t.windowOf(k))
 	for {
-		other, settled := t.take(k, now, last)
+		other, done := t.take(k, now, last)
 		// After the reservation, so that a grant in between is seen here if it
 		// did not end the reservation.
 		if t.held(k) {
@@ -87,7 +87,7 @@ func (t *ReservationTable) Reserve(ctx context.Context, namespace, key string) b
 		if other == nil {
 			return false
 		}
-		again := wait(ctx, other, settled)
+		again := wait(ctx, other, done)
 		t.leave(other)
 		if again {
 			return true
@@ -105,7 +105,7 @@ func (t *ReservationTable) held(k reservationKey) bool {
 
 // take reserves k, or returns the reservation to wait for; [ReservationTable.leave]
 // must follow.
-func (t *ReservationTable) take(k reservationKey, now, last time.Time) (other *reservation, settled <-chan struct{}) {
+func (t *ReservationTable) take(k reservationKey, now, last time.Time) (other *reservation, done <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.forget(now)
@@ -119,11 +119,11 @@ func (t *ReservationTable) take(k reservationKey, now, last time.Time) (other *r
 	case t.waiting >= reservationWaitersMax, !now.Before(last):
 		return nil, nil
 	}
-	if it.settled == nil {
-		it.settled = make(chan struct{})
+	if it.done == nil {
+		it.done = make(chan struct{})
 	}
 	t.waiting++
-	return it, it.settled
+	return it, it.done
 }
 
 // windowOf returns how long a reservation of k keeps others waiting. Command
@@ -165,11 +165,11 @@ func (t *ReservationTable) forget(now time.Time) {
 
 // wait returns true when somebody's SET was decided; false when the
 // reservation has ended.
-func wait(ctx context.Context, it *reservation, settled <-chan struct{}) bool {
+func wait(ctx context.Context, it *reservation, done <-chan struct{}) bool {
 	end := time.NewTimer(time.Until(it.until))
 	defer end.Stop()
 	select {
-	case <-settled:
+	case <-done:
 		return true
 	case <-end.C:
 		return false
@@ -188,8 +188,8 @@ func (t *ReservationTable) Done(namespace, key string) {
 		return
 	}
 	delete(t.reservations, k) // it stays in order until it would have ended
-	if it.settled != nil {
-		close(it.settled)
+	if it.done != nil {
+		close(it.done)
 	}
 }
 

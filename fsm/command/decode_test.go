@@ -61,7 +61,7 @@ func TestUnknownIsRefused(t *testing.T) {
 		"in an import's lock":         nest(later, 2, 20),
 		"expiry in a transaction":     nest(nil, 19, 4, 18),
 		"in a mirror's lock":          nest(later, 1, 4, 26),
-		"in a mirror's home":          nest(later, 13, 4, 26),
+		"in a mirror's assignment":    nest(later, 13, 4, 26),
 		"in a migration":              nest(later, 3, 24),
 		"in a setting":                nest(later, 1, 25),
 		"in a shadow's request":       nest(later, 10, 3, 27),

@@ -104,9 +104,9 @@ func TestGoldenResult(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := command.DecodeResult(golden(t, "result-home", assigned))
+	again, err := command.DecodeResult(golden(t, "result-assignment", assigned))
 	if err != nil || again.Lock.Assignment != sampleAssignment {
-		t.Errorf("home %+v, %v; want %+v", again.Lock.Assignment, err, sampleAssignment)
+		t.Errorf("assignment %+v, %v; want %+v", again.Lock.Assignment, err, sampleAssignment)
 	}
 	waiting, err := command.DecodeResult(golden(t, "result-waiting", waitingResult(t)))
 	if err != nil || waiting.Ticket != 7 || waiting.Lock.Session != "0123" || waiting.Lock.Reason != "release day" {

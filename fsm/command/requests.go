@@ -104,13 +104,13 @@ func releaseFromPB(p *logpb.Release) lockcluster.Release {
 
 func releaseByPullToPB(r lockcluster.ReleaseByPull) *logpb.ReleaseByPull {
 	return &logpb.ReleaseByPull{
-		Namespace: r.Namespace, Repo: []byte(r.Repo), Pull: int64(r.Pull), Host: []byte(r.Host), Upto: tokenToPB(r.MaxToken),
+		Namespace: r.Namespace, Repo: []byte(r.Repo), Pull: int64(r.Pull), Host: []byte(r.Host), MaxToken: tokenToPB(r.MaxToken),
 	}
 }
 
 func releaseByPullFromPB(p *logpb.ReleaseByPull) lockcluster.ReleaseByPull {
 	return lockcluster.ReleaseByPull{
-		Namespace: p.GetNamespace(), Repo: string(p.GetRepo()), Pull: int(p.GetPull()), Host: string(p.GetHost()), MaxToken: tokenFromPB(p.GetUpto()),
+		Namespace: p.GetNamespace(), Repo: string(p.GetRepo()), Pull: int(p.GetPull()), Host: string(p.GetHost()), MaxToken: tokenFromPB(p.GetMaxToken()),
 	}
 }
 

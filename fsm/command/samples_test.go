@@ -108,7 +108,7 @@ func migrationRequests() map[string]lockcluster.Request {
 			lockcluster.Import{Namespace: "default", Locks: []lockcluster.Acquire{sampleAcquire()}},
 		}},
 		"resolve": lockcluster.Resolve{Namespace: "default", Digest: 1 << 63, Found: lockcluster.Result{Lock: sampleLock(), Text: "nonce"}},
-		"release-by-pull-upto": lockcluster.ReleaseByPull{
+		"release-by-pull-max-token": lockcluster.ReleaseByPull{
 			Namespace: "default", Repo: "org/app", Pull: 3, MaxToken: lockcluster.Token{Epoch: 3, Counter: 4},
 		},
 		"put-document-revision": lockcluster.PutDocument{Namespace: "default", Key: "k", Value: []byte("v"), Revision: 14},

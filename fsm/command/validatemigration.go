@@ -140,7 +140,7 @@ func validateCopy(what, want, ns string, tokenCounter, revision uint64, assigned
 	case ns != want:
 		return fmt.Errorf("%w: %q is of namespace %s, not %s", lockcluster.ErrInvalid, what, ns, want)
 	case tokenCounter == 0, revision == 0, assigned.System > lockcluster.SystemLegacy:
-		return fmt.Errorf("%w: %q has no fencing token, no revision or an unknown home", lockcluster.ErrInvalid, what)
+		return fmt.Errorf("%w: %q has no fencing token, no revision or an unknown assignment", lockcluster.ErrInvalid, what)
 	}
 	return nil
 }

@@ -88,7 +88,7 @@ func (a *Applier) handOff() {
 		case len(a.got) > 0:
 			name := a.got[0]
 			a.got = a.got[1:]
-			a.settle(name)
+			a.grantToSameOwner(name)
 		case len(a.suspects) > 0:
 			s := a.suspects[0]
 			a.suspects = a.suspects[1:]
@@ -123,8 +123,8 @@ func (a *Applier) next(name recordName) {
 	}
 }
 
-// settle gives a lock that an owner has got to its other requests that wait for it.
-func (a *Applier) settle(name recordName) {
+// grantToSameOwner gives a lock that an owner has got to its other requests that wait for it.
+func (a *Applier) grantToSameOwner(name recordName) {
 	held := GetLock(a.tx, name.ns, name.text)
 	if held == nil || held.Kind.Blocked() {
 		return

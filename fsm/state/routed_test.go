@@ -164,7 +164,7 @@ func TestRoutedIsChecked(t *testing.T) {
 		"epoch":         func(q *lockcluster.Routed) { q.Epoch = 1 },
 		"gradual epoch": func(q *lockcluster.Routed) { q.GradualEpoch = 1 },
 		"base":          func(q *lockcluster.Routed) { q.Base = lockcluster.SystemEnhanced },
-		"home":          func(q *lockcluster.Routed) { q.Assignment = lockcluster.SystemLegacy },
+		"assignment":    func(q *lockcluster.Routed) { q.Assignment = lockcluster.SystemLegacy },
 		"namespace":     func(q *lockcluster.Routed) { q.Request = acquire("db1", "org/app", ".", "default", "new", 7) },
 	} {
 		r := gradual(t)

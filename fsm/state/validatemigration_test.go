@@ -85,7 +85,7 @@ func TestValidateMigration(t *testing.T) {
 	mirror("lock of another kind", func(m *lockcluster.Mirror) { m.Locks[0].Kind = lockcluster.KindHeld })
 	mirror("lock without a token", func(m *lockcluster.Mirror) { m.Locks[0].Token = lockcluster.Token{Epoch: 1} })
 	mirror("lock without a revision", func(m *lockcluster.Mirror) { m.Locks[0].Revision = 0 })
-	mirror("lock of unknown home", func(m *lockcluster.Mirror) { m.Locks[0].Assignment.System = 3 })
+	mirror("lock of unknown assignment", func(m *lockcluster.Mirror) { m.Locks[0].Assignment.System = 3 })
 	mirror("command elsewhere", func(m *lockcluster.Mirror) { m.CommandLocks[0].Namespace = "db1" })
 	mirror("command without a value", func(m *lockcluster.Mirror) { m.CommandLocks[0].Value = nil })
 	mirror("command without a token", func(m *lockcluster.Mirror) { m.CommandLocks[0].Token = lockcluster.Token{} })
@@ -117,7 +117,7 @@ func TestValidateMigration(t *testing.T) {
 		bad["routed: "+name] = q
 	}
 	route("no base", func(q *lockcluster.Routed) { q.Base = 0 })
-	route("unknown home", func(q *lockcluster.Routed) { q.Assignment = 3 })
+	route("unknown assignment", func(q *lockcluster.Routed) { q.Assignment = 3 })
 	route("no epoch", func(q *lockcluster.Routed) { q.GradualEpoch = 0 })
 	route("import", func(q *lockcluster.Routed) { q.Request = lockcluster.Import{Namespace: "default"} })
 	route("nil", func(q *lockcluster.Routed) { q.Request = nil })

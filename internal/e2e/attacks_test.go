@@ -35,11 +35,11 @@ type attack struct {
 // target is a secured cluster with what an attacker may know and have.
 type target struct {
 	*securedNodes
-	cluster string // its id, which is no secret
-	cas     *tls.Config
-	tokens  map[string]string // of users, by name
-	foreign *auth.Certificates
-	admin   *auth.Certificates
+	cluster      string // its id, which is no secret
+	cas          *tls.Config
+	tokens       map[string]string // of users, by name
+	otherCluster *auth.Certificates
+	admin        *auth.Certificates
 }
 
 func newTarget(t *testing.T) *target {
@@ -69,7 +69,7 @@ func newTarget(t *testing.T) *target {
 	a.cluster = status.ClusterID
 	other := &securedNodes{dir: t.TempDir(), keys: []auth.Key{auth.NewKey()}}
 	other.writeKeys(t, "n2")
-	if a.foreign, err = auth.Open(auth.Options{KeyFile: other.keyFile("n2"), Node: "n2"}); err != nil {
+	if a.otherCluster, err = auth.Open(auth.Options{KeyFile: other.keyFile("n2"), Node: "n2"}); err != nil {
 		t.Fatal(err)
 	}
 	if a.admin, err = auth.Open(auth.Options{KeyFile: s.keyFile("admin")}); err != nil {
@@ -81,14 +81,14 @@ func newTarget(t *testing.T) *target {
 // forgedRaft speaks Raft to a node over a connection that dial makes, as the node that it says it is.
 func (a *target) forgedRaft(dial func(ctx context.Context, addr string) (net.Conn, error), as string, do func(raft.Transport, raft.ServerAddress) error) error {
 	victim := a.All[0]
-	layer := &forgedLayer{dial: dial, greeting: greeting(a.cluster, as, victim.ID)}
+	layer := &forgedLayer{dial: dial, handshake: handshake(a.cluster, as, victim.ID)}
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: layer, Timeout: 2 * time.Second, Logger: hclog.NewNullLogger()})
 	defer trans.Close()
 	return do(trans, raft.ServerAddress(victim.Raft))
 }
 
-// greeting is how a node begins a connection to the raft port.
-func greeting(cluster, node, wanted string) []byte {
+// handshake is how a node begins a connection to the raft port.
+func handshake(cluster, node, wanted string) []byte {
 	b := []byte("LCRAFT\x00\x01")
 	for _, text := range []string{cluster, node, wanted} {
 		b = append(append(b, byte(len(text))), text...) // short
@@ -97,8 +97,8 @@ func greeting(cluster, node, wanted string) []byte {
 }
 
 type forgedLayer struct {
-	dial     func(ctx context.Context, addr string) (net.Conn, error)
-	greeting []byte
+	dial      func(ctx context.Context, addr string) (net.Conn, error)
+	handshake []byte
 	net.Listener
 }
 
@@ -110,7 +110,7 @@ func (l *forgedLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 		return nil, err
 	}
 	_ = c.SetDeadline(time.Now().Add(timeout))
-	if _, err := c.Write(l.greeting); err != nil {
+	if _, err := c.Write(l.handshake); err != nil {
 		return nil, err
 	}
 	if _, err := io.ReadFull(c, make([]byte, 8)); err != nil {
@@ -163,7 +163,7 @@ func (a *target) onRaft() (attacks []attack) {
 	}{
 		{"plain TCP", plainDial, "n2"},
 		{"TLS without a certificate", a.tlsDial, "n2"},
-		{"another cluster's key", a.foreign.Dial, "n2"},
+		{"another cluster's key", a.otherCluster.Dial, "n2"},
 		{"an administrator's certificate", a.admin.Dial, "n2"},
 		{"TLS without a certificate or a name", a.tlsDial, ""},
 		{"an administrator's certificate, without a name", a.admin.Dial, ""},
@@ -210,7 +210,7 @@ func (a *target) onNodeCalls() (attacks []attack) {
 	for what, call := range calls {
 		attacks = append(attacks,
 			attack{what + " over plain TCP", a.peerCall(plainDial, call)},
-			attack{what + " by another cluster's key", a.peerCall(a.foreign.Dial, call)},
+			attack{what + " by another cluster's key", a.peerCall(a.otherCluster.Dial, call)},
 			attack{what + " by an administrator", a.peerCall(a.admin.Dial, call)},
 		)
 	}
@@ -260,7 +260,7 @@ func (a *target) onGRPC(t *testing.T) []attack {
 		})},
 		{"a node whose certificate nobody knows", with(client.Config{TLS: system, Token: a.tokens["client"]}, take)},
 		{"a lock without a token", with(client.Config{TLS: a.cas}, take)},
-		{"a lock by another cluster's key", with(client.Config{TLS: a.foreign.AdminConfig()}, take)},
+		{"a lock by another cluster's key", with(client.Config{TLS: a.otherCluster.AdminConfig()}, take)},
 		{"a lock with a made-up token", with(client.Config{TLS: a.cas, Token: auth.NewToken()}, take)},
 		{"a lock with a huge token", with(client.Config{TLS: a.cas, Token: strings.Repeat("x", 1<<20)}, take)},
 		{"a lock by a viewer", with(client.Config{TLS: a.cas, Token: a.tokens["viewer"]}, take)},

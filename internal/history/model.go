@@ -199,7 +199,7 @@ func (m *Model) decide(at Position, req lockcluster.Request) lockcluster.Result 
 			res = m.plain(at, req)
 		}
 	}
-	m.settle(at)
+	m.propagate(at)
 	res.Index = at.Index
 	return res
 }

@@ -212,7 +212,7 @@ func (m *Model) acquireBatch(at Position, r lockcluster.AcquireBatch) lockcluste
 	m.tickets = append(m.tickets, t)
 	m.ticketEvents(lockcluster.EventQueued, &t)
 	m.goOn(at, t.number)
-	m.settle(at)
+	m.propagate(at)
 	if now := m.tickets[t.number-1]; now.at < 0 {
 		return now.result
 	}
@@ -341,8 +341,8 @@ func (m *Model) countsAs(n name, number uint64) int {
 	return min(int(m.tickets[number-1].Locks[0].Priority)+overtaken/lockcluster.OvertakesMax, int(lockcluster.PriorityCritical))
 }
 
-// settle does what follows from a request, until nothing is left to do.
-func (m *Model) settle(at Position) {
+// propagate does what follows from a request, until nothing is left to do.
+func (m *Model) propagate(at Position) {
 	for {
 		switch {
 		case len(m.free) > 0:

@@ -71,7 +71,7 @@ func (t *term) run(ctx context.Context, c *change) error {
 	if c.superseded = errors.Is(err, errSuperseded); err != nil && !c.superseded {
 		// Whether it happened is in the log: this leader finds out before it
 		// opens the gate, or the next one does.
-		if c.after, err = t.settled(closed.Epoch, &next, err); err != nil {
+		if c.after, err = t.resolveOutcome(closed.Epoch, &next, err); err != nil {
 			return errors.Join(err, t.reopen(&closed, c))
 		}
 	}
@@ -131,9 +131,9 @@ func (t *term) logRemoved(into lockcluster.System, legacy state.Reader, b *batch
 	t.c.log.Warn("records that only the legacy system had are removed from it"+listed(legacy, b.deletes), "records", len(b.deletes))
 }
 
-// settled finds out whether the state was replaced by next in spite of an error. The next leader
+// resolveOutcome finds out whether the state was replaced by next in spite of an error. The next leader
 // opens the gate, too, but gives the change up.
-func (t *term) settled(epoch uint64, next *lockcluster.Migration, cause error) (lockcluster.Migration, error) {
+func (t *term) resolveOutcome(epoch uint64, next *lockcluster.Migration, cause error) (lockcluster.Migration, error) {
 	var m lockcluster.Migration
 	for {
 		err := t.c.node.Read(t.ctx, func(r state.Reader, _ uint64) { m = state.GetMigration(r) })

@@ -19,8 +19,8 @@ type observation struct {
 	Until       time.Time `json:"until,omitzero"` // when it ended; zero while it lasts
 	Operations  uint64    `json:"operations"`     // decided by the legacy system
 	Compared    uint64    `json:"compared"`       // of these, answered by both; the rest was skipped
-	Bad         uint64    `json:"bad"`            // differed, or had no answer
-	Outages     uint64    `json:"outages"`        // of Bad, those without an answer
+	Failures    uint64    `json:"bad"`            // differed, or had no answer
+	Outages     uint64    `json:"outages"`        // of Failures, those without an answer
 	Unexplained uint64    `json:"unexplained"`    // differed, and nobody has accepted it
 }
 
@@ -85,7 +85,7 @@ func (t *term) criteria(m *lockcluster.Migration) (checks []string, err error) {
 		require(have.Compared >= uint64(want.MinSuccessfulOperations), "%d operations compared (want %d)", have.Compared, want.MinSuccessfulOperations) // above 0
 	}
 	if want.MaxErrorRate < 1 && have.Operations > 0 {
-		rate := float64(have.Bad) / float64(have.Operations)
+		rate := float64(have.Failures) / float64(have.Operations)
 		require(rate <= want.MaxErrorRate, "%.4f of the operations failed or differed (want at most %g)", rate, want.MaxErrorRate)
 	}
 	if err = errors.Join(errs...); err != nil {

@@ -46,7 +46,7 @@ func (s *shadowLog) clear(earlier observation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.since, s.until, s.seq, s.latest = earlier.Since, earlier.Until, 0, nil
-	differed := earlier.Bad - earlier.Outages
+	differed := earlier.Failures - earlier.Outages
 	s.found = ShadowCounts{
 		Operations: earlier.Operations, Compared: earlier.Compared, Skipped: earlier.Operations - earlier.Compared,
 		Outages: earlier.Outages, Inherited: earlier.Unexplained,
@@ -95,7 +95,7 @@ func (s *shadowLog) conflict(ref lockcluster.RecordRef) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.addLocked(migration.Mismatch{
-		Operation: "align", Namespace: ref.Namespace, Key: ref.Key, Difference: "holder",
+		Operation: "reconcile", Namespace: ref.Namespace, Key: ref.Key, Difference: "holder",
 		Legacy: migration.Answer{Status: "held"}, Enhanced: migration.Answer{Status: "held"},
 	}, true)
 }
@@ -141,7 +141,7 @@ func (s *shadowLog) observation() observation {
 	f := &s.found
 	return observation{
 		Since: s.since, Until: s.until, Operations: f.Operations, Compared: f.Compared,
-		Bad: f.Total + f.Outages, Outages: f.Outages, Unexplained: f.Unexplained + f.Inherited,
+		Failures: f.Total + f.Outages, Outages: f.Outages, Unexplained: f.Unexplained + f.Inherited,
 	}
 }
 

@@ -26,7 +26,7 @@ func TestShadowLog(t *testing.T) {
 		t.Errorf("latest = %v, want an empty list", latest)
 	}
 	began := time.Unix(100, 0).UTC()
-	s.clear(observation{Since: began, Operations: 10, Compared: 8, Bad: 5, Outages: 2, Unexplained: 1})
+	s.clear(observation{Since: began, Operations: 10, Compared: 8, Failures: 5, Outages: 2, Unexplained: 1})
 	for range mismatchesMax + 1 {
 		differ(lockcluster.Acquire{}, true)
 	}
@@ -45,7 +45,7 @@ func TestShadowLog(t *testing.T) {
 		t.Errorf("counts = %+v", c)
 	}
 	c.ByOperation["acquire"] = 0 // a copy
-	want := observation{Since: began, Operations: 10, Compared: 8 + found, Bad: 5 + found, Outages: 2, Unexplained: 1 + found}
+	want := observation{Since: began, Operations: 10, Compared: 8 + found, Failures: 5 + found, Outages: 2, Unexplained: 1 + found}
 	if got := s.observation(); got != want {
 		t.Errorf("observation = %+v, want %+v", got, want)
 	}

@@ -45,12 +45,12 @@ func (t *term) settleDoubts() {
 		t.toEnhanced.drop()
 		t.takeOver(known)
 		t.doubtMu.Lock()
-		settled := t.doubts == known
-		if settled {
+		unchanged := t.doubts == known
+		if unchanged {
 			t.doubts = 0
 		}
 		t.doubtMu.Unlock()
-		if settled {
+		if unchanged {
 			return
 		}
 	}
@@ -156,9 +156,9 @@ func (t *term) reconcileAgain(seen int) {
 					t.warn("this node cannot decide yet", err)
 				}
 			}
-			settled := t.configure() && err == nil
+			configured := t.configure() && err == nil
 			done()
-			if settled {
+			if configured {
 				return
 			}
 		}

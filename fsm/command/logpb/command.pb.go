@@ -1162,7 +1162,7 @@ type ReleaseByPull struct {
 	Repo          []byte                 `protobuf:"bytes,2,opt,name=repo,proto3" json:"repo,omitempty"`
 	Pull          int64                  `protobuf:"varint,3,opt,name=pull,proto3" json:"pull,omitempty"`
 	Host          []byte                 `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
-	Upto          *Token                 `protobuf:"bytes,5,opt,name=upto,proto3" json:"upto,omitempty"`
+	MaxToken      *Token                 `protobuf:"bytes,5,opt,name=max_token,json=maxToken,proto3" json:"max_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1225,9 +1225,9 @@ func (x *ReleaseByPull) GetHost() []byte {
 	return nil
 }
 
-func (x *ReleaseByPull) GetUpto() *Token {
+func (x *ReleaseByPull) GetMaxToken() *Token {
 	if x != nil {
-		return x.Upto
+		return x.MaxToken
 	}
 	return nil
 }
@@ -4164,13 +4164,13 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x05owner\x18\x03 \x01(\v2\x19.lockcluster.log.v1.OwnerR\x05owner\x12\x12\n" +
 	"\x04pull\x18\x04 \x01(\x03R\x04pull\x12/\n" +
 	"\x05token\x18\x05 \x01(\v2\x19.lockcluster.log.v1.TokenR\x05token\x12\x1a\n" +
-	"\brevision\x18\x06 \x01(\x04R\brevision\"\x98\x01\n" +
+	"\brevision\x18\x06 \x01(\x04R\brevision\"\xa1\x01\n" +
 	"\rReleaseByPull\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04repo\x18\x02 \x01(\fR\x04repo\x12\x12\n" +
 	"\x04pull\x18\x03 \x01(\x03R\x04pull\x12\x12\n" +
-	"\x04host\x18\x04 \x01(\fR\x04host\x12-\n" +
-	"\x04upto\x18\x05 \x01(\v2\x19.lockcluster.log.v1.TokenR\x04upto\"\x8f\x01\n" +
+	"\x04host\x18\x04 \x01(\fR\x04host\x126\n" +
+	"\tmax_token\x18\x05 \x01(\v2\x19.lockcluster.log.v1.TokenR\bmaxToken\"\x8f\x01\n" +
 	"\vLockCommand\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x128\n" +
@@ -4525,7 +4525,7 @@ var file_fsm_command_command_proto_depIdxs = []int32{
 	7,  // 35: lockcluster.log.v1.Acquire.acquired_at:type_name -> lockcluster.log.v1.Instant
 	4,  // 36: lockcluster.log.v1.Release.owner:type_name -> lockcluster.log.v1.Owner
 	5,  // 37: lockcluster.log.v1.Release.token:type_name -> lockcluster.log.v1.Token
-	5,  // 38: lockcluster.log.v1.ReleaseByPull.upto:type_name -> lockcluster.log.v1.Token
+	5,  // 38: lockcluster.log.v1.ReleaseByPull.max_token:type_name -> lockcluster.log.v1.Token
 	7,  // 39: lockcluster.log.v1.LockCommand.locked_at:type_name -> lockcluster.log.v1.Instant
 	5,  // 40: lockcluster.log.v1.UnlockCommand.token:type_name -> lockcluster.log.v1.Token
 	15, // 41: lockcluster.log.v1.Txn.conditions:type_name -> lockcluster.log.v1.Condition

@@ -266,15 +266,15 @@ func (a *app) devLeader(ctx context.Context, o dev.Options, c *dev.Cluster) (lea
 		if err != nil {
 			return ""
 		}
-		leader = settled(ctx, asked.Client, nodes)
+		leader = waitForLeader(ctx, asked.Client, nodes)
 		_ = asked.Close()
 	}
 	return leader
 }
 
-// settled waits until one node knows the leader and can reach the members among
+// waitForLeader waits until one node knows the leader and can reach the members among
 // nodes.
-func settled(ctx context.Context, c *client.Client, nodes []dev.Node) (leader string) {
+func waitForLeader(ctx context.Context, c *client.Client, nodes []dev.Node) (leader string) {
 	missing := func(m lockcluster.MemberStatus) bool {
 		return !m.Reachable && slices.ContainsFunc(nodes, func(n dev.Node) bool { return n.ID == m.ID })
 	}

@@ -38,10 +38,10 @@ func (g *importGuard) keepNoted(ctx context.Context, f *migration.Follower) (sto
 }
 
 func (g *importGuard) noteFollowed(ctx context.Context, f *migration.Follower) error {
-	at, brought := f.Synced()
+	at, filter := f.Synced()
 	if at.IsZero() {
 		return nil
 	}
-	g.now.At, g.now.Brought = at.UTC().Round(0), migration.UniteBrought(g.now.Brought, brought)
+	g.now.At, g.now.Filter = at.UTC().Round(0), migration.UnionOfFilters(g.now.Filter, filter)
 	return g.note(ctx, true)
 }

@@ -75,7 +75,7 @@ func originName(from migration.Origin) string {
 // before refuses an import that would bring something back, and notes one that is
 // let through, as one that has not come to its end.
 func (g *importGuard) before(ctx context.Context, src *migration.Source, sha256 string, plan *migration.Plan) error {
-	g.plan, g.now.SHA256, g.now.Brought = plan, sha256, migration.Brings(plan)
+	g.plan, g.now.SHA256, g.now.Filter = plan, sha256, migration.BloomFilter(plan)
 	if len(g.earlier) > 0 {
 		view, err := g.client.view(ctx)
 		if err != nil {
@@ -97,7 +97,7 @@ func (g *importGuard) before(ctx context.Context, src *migration.Source, sha256 
 			// What it had from the source before counts as brought: this note replaces the earlier ones.
 			for _, before := range g.earlier { // the latest last
 				if before.Origin == g.now.Origin {
-					g.now.At, g.now.Brought = before.At, migration.UniteBrought(g.now.Brought, before.Brought)
+					g.now.At, g.now.Filter = before.At, migration.UnionOfFilters(g.now.Filter, before.Filter)
 				}
 			}
 		}
@@ -111,7 +111,7 @@ func (g *importGuard) before(ctx context.Context, src *migration.Source, sha256 
 
 // after notes an import that has come to its end.
 func (g *importGuard) after(ctx context.Context, report *migration.Report) error {
-	g.now.Brought = report.Brought(g.plan, &g.now, g.earlier)
+	g.now.Filter = report.Filter(g.plan, &g.now, g.earlier)
 	return g.note(ctx, true)
 }
 

@@ -105,8 +105,8 @@ type tlsChecked struct {
 	Nodes []tlsCheckView `json:"nodes"`
 }
 
-// settled reports whether all nodes use the keys as the file says.
-func (c *tlsChecked) settled() bool {
+// converged reports whether all nodes use the keys as the file says.
+func (c *tlsChecked) converged() bool {
 	return !slices.ContainsFunc(c.Nodes, func(n tlsCheckView) bool { return n.Problem != "" })
 }
 
@@ -133,7 +133,7 @@ the exit code is 3 if a node does not.`,
 				endpoints = where.endpoints
 			}
 			answer, err := c.checkKeys(ctx, certificates, endpoints)
-			for wait && err == nil && !answer.settled() {
+			for wait && err == nil && !answer.converged() {
 				select {
 				case <-time.After(time.Second):
 				case <-ctx.Done():
@@ -152,7 +152,7 @@ the exit code is 3 if a node does not.`,
 				}
 				t.flush()
 			})
-			if err == nil && !answer.settled() {
+			if err == nil && !answer.converged() {
 				return silent(exitRefused)
 			}
 			return err

@@ -112,8 +112,8 @@ func (r *runner) single() cluster.Status {
 	}
 }
 
-// alone is this process as cluster-mode Redis clients are told of it.
-func (r *runner) alone() []resp.Node {
+// singleMember lists this process as the only node, for cluster-mode Redis clients.
+func (r *runner) singleMember() []resp.Node {
 	return []resp.Node{{ID: r.settings.NodeID, Addr: r.settings.RESPAdvertise, Leader: true, Self: true, Live: true}}
 }
 

@@ -234,7 +234,7 @@ func (r *runner) start() (err error) {
 	}
 	r.migration.start(r.node)
 	r.security.catchUp(r.node)
-	members := r.alone
+	members := r.singleMember
 	if r.raft != nil {
 		members = newMemberList(r.raft, s.NodeID).list
 	}
