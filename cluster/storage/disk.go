@@ -52,6 +52,7 @@ type Disk struct {
 	votes   *voteGuard
 	space   *diskSpace // nil with Options.Stores
 	moves   *moves     // nil with Options.Stores
+	replay  replay     // zero with Options.Stores
 	closers []io.Closer
 }
 
@@ -87,7 +88,6 @@ func (d *Disk) open() error {
 			return d.Unusable(err)
 		}
 		d.closers = append(d.closers, d.log.end)
-		d.log.appended.Store(logSize(d.space.dir)) // so that restarts do not make it longer
 		d.log.known = d.dir.identity().Committed
 		d.log.refused = func(committed uint64) error {
 			return d.dir.change(func(id *identity) { id.Committed = committed })
@@ -104,6 +104,10 @@ func (d *Disk) open() error {
 	}
 	if d.space != nil {
 		d.space.measure(d.snaps.lastSize.Load())
+		d.replay.bytes = logSize(d.space.dir)
+		if d.replay.last, err = d.log.LastIndex(); err != nil {
+			return d.Unusable(err)
+		}
 	}
 	d.votes = &voteGuard{end: d.log.end, clearFresh: func() error {
 		return d.dir.change(func(id *identity) { id.Fresh = false })

@@ -34,12 +34,21 @@ type Limits struct {
 	Bytes    uint64        // raised to the last snapshot's size
 }
 
+// replay is the log that a node found at its start. Its bytes count as growth, or restarts
+// would let the log grow without limit. They count once it is applied: an earlier snapshot
+// would not cover them.
+type replay struct {
+	last  uint64 // index
+	bytes uint64
+}
+
 // LogLimit decides when to take a snapshot, and cuts the log back, by entries and by
 // bytes. Raft itself counts entries only, and keeps a number of them however large they
 // are. Due is for one goroutine.
 type LogLimit struct {
 	disk     *Disk
 	limits   Limits
+	replay   replay    // zero once a snapshot was begun that covers it
 	since    uint64    // bytes appended when the last snapshot was begun
 	at       time.Time // when that was
 	shortage Shortage  // at the last call of Due
@@ -49,7 +58,7 @@ type LogLimit struct {
 
 // LimitLog returns the limit of d's log.
 func (d *Disk) LimitLog(limits Limits) *LogLimit {
-	return &LogLimit{disk: d, limits: limits, at: time.Now()}
+	return &LogLimit{disk: d, limits: limits, replay: d.replay, at: time.Now()}
 }
 
 // Due reports whether a snapshot is due for a node that has applied the log up to
@@ -58,13 +67,20 @@ func (l *LogLimit) Due(applied uint64) bool {
 	_, short := l.disk.Space()
 	l.shortage = min(l.shortage, short)
 	appended, newest := l.disk.log.appended.Load(), l.disk.SnapshotIndex()
+	grown, replayed := appended-l.since, applied >= l.replay.last
+	if replayed {
+		grown += l.replay.bytes
+	}
 	pause := time.Since(l.at)
 	due := applied-min(applied, newest) >= l.limits.Entries && pause >= l.limits.Interval ||
-		appended-l.since >= l.bytes(short) || short > l.shortage || l.failed.Load()
+		grown >= l.bytes(short) || short > l.shortage || l.failed.Load()
 	if !due || applied <= newest && short <= l.shortage || l.failed.Load() && pause < snapshotPause || !l.running.CompareAndSwap(false, true) {
 		return false
 	}
 	l.since, l.at, l.shortage = appended, time.Now(), short
+	if replayed {
+		l.replay = replay{}
+	}
 	return true
 }
 
