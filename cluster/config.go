@@ -74,7 +74,7 @@ type Config struct {
 	ElectionTimeout time.Duration
 
 	// SnapshotThreshold is the number of log entries after which a snapshot is
-	// taken (8192), SnapshotInterval how often that is looked at (30 s).
+	// taken (8192), SnapshotInterval the least time between two such snapshots (30 s).
 	SnapshotThreshold uint64
 	SnapshotInterval  time.Duration
 	// SnapshotBytes is the size the log may grow between two snapshots (32 MiB);

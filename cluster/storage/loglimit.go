@@ -34,9 +34,9 @@ type Limits struct {
 	Bytes    uint64        // raised to the last snapshot's size
 }
 
-// replay is the log that a node found at its start. Its bytes count as growth, or restarts
-// would let the log grow without limit. They count once it is applied: an earlier snapshot
-// would not cover them.
+// replay is the log that a node found at its start. Its bytes count as growth, and its entries
+// do not wait for [Limits.Interval], or restarts would let the log grow without limit. Both count
+// once it is applied: an earlier snapshot would not cover them.
 type replay struct {
 	last  uint64 // index
 	bytes uint64
@@ -72,7 +72,8 @@ func (l *LogLimit) Due(applied uint64) bool {
 		grown += l.replay.bytes
 	}
 	pause := time.Since(l.at)
-	due := applied-min(applied, newest) >= l.limits.Entries && pause >= l.limits.Interval ||
+	many := func(last uint64) bool { return last-min(last, newest) >= l.limits.Entries }
+	due := many(applied) && pause >= l.limits.Interval || replayed && many(l.replay.last) ||
 		grown >= l.bytes(short) || short > l.shortage || l.failed.Load()
 	if !due || applied <= newest && short <= l.shortage || l.failed.Load() && pause < snapshotPause || !l.running.CompareAndSwap(false, true) {
 		return false

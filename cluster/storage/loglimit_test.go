@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -42,7 +43,7 @@ func TestLongLogAtStartIsSnapshottedAfterItsReplay(t *testing.T) {
 			must(err)
 			defer d.Close()
 
-			limit := d.LimitLog(Limits{Entries: 10 * last, Interval: time.Hour, Bytes: uint64(last / 2 * len(data))})
+			var limit *LogLimit
 			check := func(applied uint64, want bool, when string) {
 				t.Helper()
 				due := limit.Due(applied)
@@ -53,6 +54,16 @@ func TestLongLogAtStartIsSnapshottedAfterItsReplay(t *testing.T) {
 					must(limit.Snapshot(func() error { return nil }))
 				}
 			}
+
+			limit = d.LimitLog(Limits{Entries: last + 1, Interval: time.Hour, Bytes: math.MaxUint64})
+			check(last, false, "after the replay of few entries")
+
+			limit = d.LimitLog(Limits{Entries: last / 2, Interval: time.Hour, Bytes: math.MaxUint64})
+			check(last-1, false, "before the end of the replay of many entries")
+			check(last, true, "after the replay of many entries")
+			check(last+1, false, "within the interval after that snapshot")
+
+			limit = d.LimitLog(Limits{Entries: 10 * last, Interval: time.Hour, Bytes: uint64(last / 2 * len(data))})
 			check(1, false, "at the beginning of the replay")
 			appendEntries(d, last+1, 2*last)
 			check(2, true, "after the log has grown during the replay")
