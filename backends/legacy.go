@@ -302,14 +302,17 @@ func (b *legacy) raise(ctx context.Context, f Fence, c Claim) error {
 	if b.raised && f.Less(b.fence) {
 		return store.Fenced(f, b.fence.String())
 	}
-	if err := b.store.Raise(ctx, f, c); err != nil {
+	changed, err := b.store.Raise(ctx, f, c)
+	if b.shared && (changed || err != nil || !b.raised || c.ID != b.wantID) {
+		b.stale = true // else it is spared: a switch raises the fence twice while requests wait
+	}
+	if err != nil {
 		return b.noteError(err)
 	}
 	if b.fence, b.raised, b.wantID = f, true, c.ID; c.ID != "" {
 		b.storeID.Store(&c.ID)
 	}
 	b.img.epoch = f.Epoch
-	b.stale = b.stale || b.shared
 	return nil
 }
 

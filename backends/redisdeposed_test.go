@@ -2,6 +2,8 @@ package backends_test
 
 import (
 	"errors"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -43,5 +45,45 @@ func TestRedisDeposedStillReads(t *testing.T) {
 	res, err := old.Do(t.Context(), backends.Fence{Term: 3, Epoch: 3}, time.Now(), acquirePull(lockKey("b"), 1))
 	if err != nil || res.Status != lockcluster.StatusGranted {
 		t.Errorf("after it was elected again: %s, %v", res.Status, err)
+	}
+}
+
+// A switch raises the fence while requests wait, so that must not cost a reading of the
+// whole Redis. After another backend has committed, it must.
+func TestRedisIsReadAnewAfterARaiseOnlyIfAnotherBackendHasCommitted(t *testing.T) {
+	for _, scheme := range []string{"redis", "redis+cluster"} {
+		t.Run(scheme, func(t *testing.T) {
+			var nodes []*redistest.Server
+			if scheme == "redis" {
+				nodes = append(nodes, redistest.Start(t))
+			} else {
+				nodes = redistest.StartCluster(t)
+			}
+			raw := nodes[0].Client()
+			defer raw.Close()
+			o := backends.Options{Backend: "redis", URL: scheme + "://" + nodes[0].Addr}
+			one, other := mustOpen(t, o), mustOpen(t, o)
+			// acquire raises the fence to that epoch, and reports whether all keys were listed.
+			acquire := func(b backends.Backend, epoch int) (scanned bool) {
+				t.Helper()
+				if err := raw.ConfigResetStat(t.Context()).Err(); err != nil {
+					t.Fatal(err)
+				}
+				f := backends.Fence{Term: 1, Epoch: uint64(epoch)}
+				res, err := b.Do(t.Context(), f, time.Now(), acquirePull(lockKey(strconv.Itoa(epoch)), epoch))
+				if err != nil || res.Status != lockcluster.StatusGranted {
+					t.Fatalf("epoch %d: %s, %v", epoch, res.Status, err)
+				}
+				return strings.Contains(raw.Info(t.Context(), "commandstats").Val(), "cmdstat_scan:")
+			}
+			acquire(one, 1)
+			if acquire(one, 2) {
+				t.Error("the Redis was read anew, though nobody else has committed")
+			}
+			acquire(other, 3)
+			if !acquire(one, 4) {
+				t.Error("the Redis was not read anew after another backend had committed")
+			}
+		})
 	}
 }

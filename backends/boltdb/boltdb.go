@@ -137,9 +137,9 @@ func (s *database) Fetch(ctx context.Context, _ []store.Place) (store.Content, e
 	return s.Load(ctx)
 }
 
-// Raise implements [store.Store].
-func (s *database) Raise(_ context.Context, f store.Fence, c store.Claim) error {
-	return s.update(func(tx *bolt.Tx) error { return write(tx, f, c, lockcluster.Token{}, nil) })
+// Raise implements [store.Store]. Nobody else commits to a locked file.
+func (s *database) Raise(_ context.Context, f store.Fence, c store.Claim) (changed bool, err error) {
+	return false, s.update(func(tx *bolt.Tx) error { return write(tx, f, c, lockcluster.Token{}, nil) })
 }
 
 // Commit implements [store.Store].

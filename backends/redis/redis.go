@@ -11,6 +11,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 	"time"
@@ -122,22 +123,23 @@ func (s *server) slotKey(key string, slot int) string {
 }
 
 // Raise implements [store.Store].
-func (s *server) Raise(ctx context.Context, f store.Fence, c store.Claim) error {
+func (s *server) Raise(ctx context.Context, f store.Fence, c store.Claim) (changed bool, err error) {
 	id := rand.Text()
 	load, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	err := s.eachMaster(load, func(ctx context.Context, node redis.Cmdable) error { return raiseScript.Load(ctx, node).Err() })
+	err = s.eachMaster(load, func(ctx context.Context, node redis.Cmdable) error { return raiseScript.Load(ctx, node).Err() })
 	if err != nil {
-		return store.Unavailable(fmt.Errorf("raise the fence: %w", err))
+		return false, store.Unavailable(fmt.Errorf("raise the fence: %w", err))
 	}
+	before := maps.Clone(s.handles)
 	slots := s.slots()
 	const chunk = 2048
 	for first := 0; first < slots; first += chunk {
 		if err := s.raiseSlots(ctx, f, c, id, first, min(first+chunk, slots)); err != nil {
-			return err
+			return false, err
 		}
 	}
-	return nil
+	return !maps.EqualFunc(before, s.handles, func(a, b handle) bool { return a.last == b.last }), nil
 }
 
 // raiseSlots raises the fences of some slots, in one exchange with each node.

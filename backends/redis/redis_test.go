@@ -20,7 +20,7 @@ func open(t *testing.T, f store.Fence, id string) (*server, *redistest.Server) {
 	}
 	s := Open(a, 5*time.Second).(*server)
 	t.Cleanup(func() { _ = s.Close() })
-	if err := s.Raise(t.Context(), f, store.Claim{ID: id, Over: []string{store.NoStore}}); err != nil {
+	if _, err := s.Raise(t.Context(), f, store.Claim{ID: id, Over: []string{store.NoStore}}); err != nil {
 		t.Fatal(err)
 	}
 	return s, r
@@ -52,7 +52,7 @@ func TestLateCommitChangesNothing(t *testing.T) {
 		}
 		late := s.handles[0]
 		late.seq++
-		if err := s.Raise(t.Context(), f, store.Claim{}); err != nil {
+		if _, err := s.Raise(t.Context(), f, store.Claim{}); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.send(t.Context(), f, "", lockcluster.Token{}, 0, late, put("late")); err == nil {

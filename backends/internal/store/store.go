@@ -90,8 +90,10 @@ type Store interface {
 	// Commit makes all changes or none, if the store has that id ("": any), and
 	// notes the greatest token. A store with slots gets changes of one slot.
 	Commit(ctx context.Context, f Fence, id string, tokens lockcluster.Token, changes []Change) error
-	// Raise refuses all lower fences from now on, and gives the store its id.
-	Raise(ctx context.Context, f Fence, c Claim) error
+	// Raise refuses all lower fences from now on, and gives the store its id. It
+	// reports whether the last commit is another than this value knows: what was
+	// loaded is then out of date, as it may be after an error.
+	Raise(ctx context.Context, f Fence, c Claim) (changed bool, err error)
 	// Identity reads the id and the fence.
 	Identity(ctx context.Context) (Identity, error)
 	// Check returns why the store cannot be used. With withID it returns the id
