@@ -172,6 +172,7 @@ func (b *legacy) decideAll(ctx context.Context, calls []*call) error {
 			if err := b.raise(ctx, b.fence, Claim{ID: b.wantID}); err != nil {
 				return err
 			}
+			b.stale = true // what was fetched for the calls is older than the raise
 			err = b.refresh(ctx, needs{})
 		case errors.Is(err, store.ErrChanged) && !b.shared:
 			// No other process can write to a locked file: another file took its place.
