@@ -30,8 +30,10 @@ type Backend interface {
 	Do(ctx context.Context, f Fence, now time.Time, req lockcluster.Request) (lockcluster.Result, error)
 	// Read calls f with the present locks, command locks and documents. When
 	// other processes write to the store, each read by f is of another moment. The
-	// records that f has read are valid only if Read returns nil.
-	Read(ctx context.Context, f func(r state.Reader)) error
+	// records that f has read are valid only if Read returns nil. Those named
+	// in together are fetched at once before f is called; any other one may cost an
+	// exchange with the store, and wait for the calls before it.
+	Read(ctx context.Context, f func(r state.Reader), together ...lockcluster.RecordRef) error
 	// View returns a consistent, immutable view of all records.
 	View(ctx context.Context) (*state.View, error)
 	// Raise makes the store reject every lower fence from now on. Later answers

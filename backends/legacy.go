@@ -133,9 +133,10 @@ func (b *legacy) View(ctx context.Context) (*state.View, error) {
 }
 
 // Read implements [Backend].
-func (b *legacy) Read(ctx context.Context, f func(r state.Reader)) error {
+func (b *legacy) Read(ctx context.Context, f func(r state.Reader), together ...lockcluster.RecordRef) error {
 	if b.shared {
 		r := &lazyReader{b: b, ctx: ctx}
+		r.prefetch(together)
 		f(r)
 		return r.err
 	}

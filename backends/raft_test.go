@@ -24,7 +24,7 @@ func (r enhancedSystem) Do(ctx context.Context, _ backends.Fence, _ time.Time, r
 	return r.node.Do(ctx, lockcluster.RequestID{}, req)
 }
 
-func (r enhancedSystem) Read(ctx context.Context, f func(r state.Reader)) error {
+func (r enhancedSystem) Read(ctx context.Context, f func(r state.Reader), _ ...lockcluster.RecordRef) error {
 	return r.node.Read(ctx, func(s state.Reader, _ uint64) { f(s) })
 }
 

@@ -15,15 +15,37 @@ type lazyReader struct {
 	b   *legacy
 	ctx context.Context // of the one Read that it serves
 	err error           // the first one; nothing is read after it
+
+	prefetched map[store.Place]bool
+	view       *state.View // of the moment of the prefetch
+}
+
+// prefetch reads records in one call to the worker.
+func (r *lazyReader) prefetch(refs []lockcluster.RecordRef) {
+	if len(refs) == 0 {
+		return
+	}
+	var n needs
+	places := make(map[store.Place]bool, len(refs))
+	for _, ref := range refs {
+		n.record(ref.Kind, ref.Key)
+		places[store.Place{Kind: ref.Kind, Key: ref.Key}] = true
+	}
+	if r.err = r.b.readFresh(r.ctx, "", n, func(m *image) { r.view = m.mem.View() }); r.err == nil {
+		r.prefetched = places
+	}
 }
 
 // Get implements [state.Reader].
 func (r *lazyReader) Get(key string) (value []byte, ok bool) {
-	if p, is := placeOfRecord(r.b.ns, key); is {
+	switch p, is := placeOfRecord(r.b.ns, key); {
+	case is && r.prefetched[p] && r.err == nil:
+		return r.view.Get(key)
+	case is:
 		var n needs
 		n.record(p.Kind, p.Key)
 		r.refresh(n, key)
-	} else {
+	default:
 		r.refresh(needs{}, "") // a counter, which is read with every refresh
 	}
 	if r.err != nil {

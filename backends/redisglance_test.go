@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/backends"
+	"github.com/lockcluster/lockcluster/fsm/state"
 	"github.com/lockcluster/lockcluster/internal/redistest"
 )
 
@@ -90,5 +91,46 @@ func TestRedisClusterLossIsNoticed(t *testing.T) {
 	}
 	if err := other.Check(known); !errors.Is(err, lockcluster.ErrOtherStore) {
 		t.Errorf("a look without a master: %v", err)
+	}
+}
+
+// Records that are named together are read in one exchange, as they are in the Redis then.
+func TestRedisReadsNamedRecordsInOneExchange(t *testing.T) {
+	const records = 50
+	s := redistest.Start(t)
+	raw := s.Client()
+	defer raw.Close()
+	o := backends.Options{Backend: "redis", URL: "redis://" + s.Addr}
+	reader, writer := mustOpen(t, o), mustOpen(t, o)
+	if _, err := reader.View(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	var refs []lockcluster.RecordRef
+	for i := range records {
+		key := lockKey(strconv.Itoa(i))
+		if _, err := writer.Do(t.Context(), backends.Fence{Term: 1}, time.Now(), acquirePull(key, i+1)); err != nil {
+			t.Fatal(err)
+		}
+		refs = append(refs, lockcluster.RecordRef{Namespace: key.Namespace, Kind: lockcluster.RecordLock, Key: key.Text()})
+	}
+	named := refs[:records-1]
+	err := reader.Read(t.Context(), func(r state.Reader) {
+		if l := state.GetLock(r, refs[records-1].Namespace, refs[records-1].Key); l == nil {
+			t.Error("a lock that was not named is not found")
+		}
+		if err := raw.ConfigResetStat(t.Context()).Err(); err != nil {
+			t.Fatal(err)
+		}
+		for i, ref := range named {
+			if l := state.GetLock(r, ref.Namespace, ref.Key); l == nil || l.Owner.Pull != i+1 {
+				t.Errorf("lock %s of pull request %d: %v", ref.Key, i+1, l)
+			}
+		}
+	}, named...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if stats := raw.Info(t.Context(), "commandstats").Val(); strings.Contains(stats, "cmdstat_get:") {
+		t.Errorf("named records were read again:\n%s", stats)
 	}
 }

@@ -178,7 +178,7 @@ func (f *FollowedFile) ReleaseFile() error {
 }
 
 // Read implements [backends.Backend].
-func (f *FollowedFile) Read(ctx context.Context, visit func(r state.Reader)) error {
+func (f *FollowedFile) Read(ctx context.Context, visit func(r state.Reader), _ ...lockcluster.RecordRef) error {
 	view, err := f.View(ctx)
 	if err == nil {
 		visit(view)

@@ -273,6 +273,7 @@ func (t *term) copyRest(ctx context.Context, m *lockcluster.Migration, into lock
 	if into == lockcluster.SystemEnhanced {
 		d = t.toEnhanced
 	}
+	d.takeBack() // what the mirror sends under the epoch before the gate is refused
 	for {
 		refs, whole := d.take(migration.BatchRecordsMax)
 		if whole {

@@ -16,16 +16,15 @@ const dirtyMax = 100_000
 // copied, so the order of changes does not matter and none is lost.
 type dirty struct {
 	mu    sync.Mutex // guards what follows
-	refs  map[lockcluster.RecordRef]uint64
+	refs  map[lockcluster.RecordRef]bool
 	busy  map[lockcluster.RecordRef]bool // taken, not done yet
-	seq   uint64
-	whole bool // too many: compare everything
+	whole bool                           // too many: compare everything
 	kick  chan struct{}
 	idleC chan struct{}
 }
 
 func newDirty() *dirty {
-	return &dirty{refs: map[lockcluster.RecordRef]uint64{}, busy: map[lockcluster.RecordRef]bool{}, kick: make(chan struct{}, 1)}
+	return &dirty{refs: map[lockcluster.RecordRef]bool{}, busy: map[lockcluster.RecordRef]bool{}, kick: make(chan struct{}, 1)}
 }
 
 // add notes that records have changed.
@@ -35,8 +34,7 @@ func (d *dirty) add(refs ...lockcluster.RecordRef) {
 	}
 	d.mu.Lock()
 	for _, ref := range refs {
-		d.seq++
-		d.refs[ref] = d.seq
+		d.refs[ref] = true
 	}
 	if len(d.refs) > dirtyMax {
 		clear(d.refs)
@@ -62,7 +60,7 @@ func (d *dirty) wake() {
 	}
 }
 
-// take returns up to n names, or whole. done or back must follow.
+// take returns up to n names, or whole. done must follow.
 func (d *dirty) take(n int) (refs []lockcluster.RecordRef, whole bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -82,6 +80,19 @@ func (d *dirty) take(n int) (refs []lockcluster.RecordRef, whole bool) {
 	return refs, false
 }
 
+// takeBack lets what is taken and not done yet be taken again.
+func (d *dirty) takeBack() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for ref := range d.busy {
+		if ref == (lockcluster.RecordRef{}) {
+			d.whole = true
+		} else {
+			d.refs[ref] = true
+		}
+	}
+}
+
 // done ends a take; failed puts what was taken back.
 func (d *dirty) done(refs []lockcluster.RecordRef, whole, failed bool) {
 	d.mu.Lock()
@@ -92,9 +103,8 @@ func (d *dirty) done(refs []lockcluster.RecordRef, whole, failed bool) {
 	}
 	for _, ref := range refs {
 		delete(d.busy, ref)
-		if _, again := d.refs[ref]; failed && !again {
-			d.seq++
-			d.refs[ref] = d.seq
+		if failed {
+			d.refs[ref] = true
 		}
 	}
 	d.tellIdleLocked()

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -80,6 +81,48 @@ func TestLateMirrorDoesNotUndoTheSwitch(t *testing.T) {
 		t.Errorf("after the switch the lock of pull 8 is held by %q", got)
 	}
 	s.want("n2", acquire("acme/app", 9), lockcluster.StatusHeld)
+}
+
+// What the mirror has under way when the gate closes is refused, and the switch copies it
+// by name: to find it by comparing everything would keep requests waiting.
+func TestSwitchCopiesWhatTheMirrorHasUnderWay(t *testing.T) {
+	s := newSite(t, nil)
+	s.inMode(lockcluster.ModeLegacy)
+	s.mustMode(lockcluster.ModeBlueGreen, nil)
+	s.lead("n1")
+	s.want("n1", acquire("acme/app", 7), lockcluster.StatusGranted)
+	s.Eventually("the mirror is whole", func() bool { return s.ctl("n1").currentTerm().toEnhanced.size() == 0 })
+
+	underWay, switched := make(chan struct{}), make(chan struct{})
+	var held atomic.Bool
+	var viewsAtClose, views atomic.Int64
+	s.setHooks(func(_ string, req lockcluster.Request, next func() (lockcluster.Result, error)) (lockcluster.Result, error) {
+		switch r := req.(type) {
+		case lockcluster.Mirror:
+			if len(r.Locks) > 0 && held.CompareAndSwap(false, true) {
+				close(underWay)
+				<-switched
+			}
+		case lockcluster.SetMigration:
+			if r.Next.GateClosed {
+				viewsAtClose.Store(s.views.Load())
+			} else {
+				views.Store(s.views.Load() - viewsAtClose.Load())
+			}
+		}
+		return next()
+	}, nil, nil)
+	s.want("n1", acquire("acme/web", 8), lockcluster.StatusGranted)
+	<-underWay
+	_, err := s.switchTo(lockcluster.SystemEnhanced)
+	close(switched)
+	if err != nil {
+		t.Fatalf("switch: %v", err)
+	}
+	if n := views.Load(); n != 1 {
+		t.Errorf("the legacy store was read %d times behind the closed gate, want once", n)
+	}
+	s.want("n2", acquire("acme/web", 9), lockcluster.StatusHeld)
 }
 
 // waitFor waits for c, but not for ever: what is waited for may be what must not

@@ -217,14 +217,14 @@ func (c *Controller) CheckWayBack(ctx context.Context) error {
 	return c.legacy.check(ctx, &m)
 }
 
-// read calls f with the legacy system's present records.
-func (l *legacy) read(ctx context.Context, m *lockcluster.Migration, f func(r state.Reader)) error {
+// read calls f with the legacy system's present records; for together see [backends.Backend].
+func (l *legacy) read(ctx context.Context, m *lockcluster.Migration, f func(r state.Reader), together ...lockcluster.RecordRef) error {
 	if !l.here(m) {
 		r := &remoteReader{ctx: ctx, l: l, m: m}
 		f(r)
 		return r.err
 	}
-	return l.use(l.settling(ctx, m), func(ctx context.Context, b backends.Backend) error { return b.Read(ctx, f) })
+	return l.use(l.settling(ctx, m), func(ctx context.Context, b backends.Backend) error { return b.Read(ctx, f, together...) })
 }
 
 // view returns a picture of all that the legacy system holds.

@@ -129,7 +129,7 @@ func (t *term) copyRecords(ctx context.Context, m *lockcluster.Migration, refs [
 		for _, ref := range refs {
 			b.read(r, ref)
 		}
-	}); err != nil {
+	}, refs...); err != nil {
 		return err
 	}
 	return t.send(ctx, m, into, &b)
@@ -152,9 +152,9 @@ func (t *term) copyAll(ctx context.Context, m *lockcluster.Migration, into lockc
 
 // readFrom reads records of one system as they are now. The enhanced system is
 // this node's state: it has applied what it decided as leader.
-func (t *term) readFrom(ctx context.Context, m *lockcluster.Migration, s lockcluster.System, f func(r state.Reader)) error {
+func (t *term) readFrom(ctx context.Context, m *lockcluster.Migration, s lockcluster.System, f func(r state.Reader), together ...lockcluster.RecordRef) error {
 	if s == lockcluster.SystemLegacy {
-		return t.c.legacy.read(ctx, m, f)
+		return t.c.legacy.read(ctx, m, f, together...)
 	}
 	t.c.node.StaleRead(func(r state.Reader, _ uint64) { f(r) })
 	return nil
