@@ -94,8 +94,8 @@ func TestRedisClusterLossIsNoticed(t *testing.T) {
 	}
 }
 
-// Records that are named together are read in one exchange, as they are in the Redis then.
-func TestRedisReadsNamedRecordsInOneExchange(t *testing.T) {
+// Records that are named together are fetched before the reading, as they are in the Redis then.
+func TestRedisDoesNotReadNamedRecordsOneByOne(t *testing.T) {
 	const records = 50
 	s := redistest.Start(t)
 	raw := s.Client()

@@ -80,14 +80,13 @@ func (d *dirty) take(n int) (refs []lockcluster.RecordRef, whole bool) {
 	return refs, false
 }
 
-// takeBack lets what is taken and not done yet be taken again.
+// takeBack lets the names that are under way be taken again; the first done ends both
+// takes. A comparison of everything is not repeated: it may find nothing.
 func (d *dirty) takeBack() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for ref := range d.busy {
-		if ref == (lockcluster.RecordRef{}) {
-			d.whole = true
-		} else {
+		if ref != (lockcluster.RecordRef{}) {
 			d.refs[ref] = true
 		}
 	}

@@ -93,15 +93,15 @@ func TestSwitchCopiesWhatTheMirrorHasUnderWay(t *testing.T) {
 	s.want("n1", acquire("acme/app", 7), lockcluster.StatusGranted)
 	s.Eventually("the mirror is whole", func() bool { return s.ctl("n1").currentTerm().toEnhanced.size() == 0 })
 
-	underWay, switched := make(chan struct{}), make(chan struct{})
+	holding, letGo := context.WithCancel(t.Context())
+	defer letGo()
 	var held atomic.Bool
 	var viewsAtClose, views atomic.Int64
 	s.setHooks(func(_ string, req lockcluster.Request, next func() (lockcluster.Result, error)) (lockcluster.Result, error) {
 		switch r := req.(type) {
 		case lockcluster.Mirror:
 			if len(r.Locks) > 0 && held.CompareAndSwap(false, true) {
-				close(underWay)
-				<-switched
+				<-holding.Done()
 			}
 		case lockcluster.SetMigration:
 			if r.Next.GateClosed {
@@ -113,12 +113,11 @@ func TestSwitchCopiesWhatTheMirrorHasUnderWay(t *testing.T) {
 		return next()
 	}, nil, nil)
 	s.want("n1", acquire("acme/web", 8), lockcluster.StatusGranted)
-	<-underWay
-	_, err := s.switchTo(lockcluster.SystemEnhanced)
-	close(switched)
-	if err != nil {
+	s.Eventually("the mirror has the lock under way", held.Load)
+	if _, err := s.switchTo(lockcluster.SystemEnhanced); err != nil {
 		t.Fatalf("switch: %v", err)
 	}
+	letGo()
 	if n := views.Load(); n != 1 {
 		t.Errorf("the legacy store was read %d times behind the closed gate, want once", n)
 	}
