@@ -93,8 +93,8 @@ func TestSwitchCopiesWhatTheMirrorHasUnderWay(t *testing.T) {
 	s.want("n1", acquire("acme/app", 7), lockcluster.StatusGranted)
 	s.Eventually("the mirror is whole", func() bool { return s.ctl("n1").currentTerm().toEnhanced.size() == 0 })
 
-	holding, letGo := context.WithCancel(t.Context())
-	defer letGo()
+	holding, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	var held atomic.Bool
 	var viewsAtClose, views atomic.Int64
 	s.setHooks(func(_ string, req lockcluster.Request, next func() (lockcluster.Result, error)) (lockcluster.Result, error) {
@@ -117,7 +117,7 @@ func TestSwitchCopiesWhatTheMirrorHasUnderWay(t *testing.T) {
 	if _, err := s.switchTo(lockcluster.SystemEnhanced); err != nil {
 		t.Fatalf("switch: %v", err)
 	}
-	letGo()
+	cancel()
 	if n := views.Load(); n != 1 {
 		t.Errorf("the legacy store was read %d times behind the closed gate, want once", n)
 	}
