@@ -3,6 +3,8 @@ package cluster_test
 import (
 	"bytes"
 	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -33,6 +35,24 @@ func TestDiskErrorHaltsOnlyThatNode(t *testing.T) {
 		c.Disk(leader).FailWrites(nil)
 		c.Up(leader)
 		mustDo(t, c, leader, acquire("acme/third", 1))
+	})
+}
+
+// A node that halts while it takes a snapshot can be closed, and leaves no goroutine behind.
+func TestNodeThatHaltsInASnapshotCloses(t *testing.T) {
+	const entries = 8
+	inBubble(t, onDisk(storage.WAL, func(c *cluster.Config) { c.SnapshotThreshold = entries }), func(t *testing.T, c *clustertest.Cluster) {
+		leader, follower := c.Leader(), c.Followers()[0]
+		snapshots := filepath.Join(c.Dir(follower), "raft", "snapshots")
+		if err := errors.Join(os.RemoveAll(snapshots), os.WriteFile(snapshots, nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		for i := range 2 * entries {
+			mustDo(t, c, leader, acquire("acme/app", i+1))
+		}
+		if err := c.Halted(follower, 2*time.Minute); !errors.Is(err, halt.ErrStorage) { // it closes the node
+			t.Fatalf("halted with %v", err)
+		}
 	})
 }
 

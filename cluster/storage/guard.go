@@ -41,7 +41,7 @@ type guard struct {
 // write runs f, which changes a store.
 func (g *guard) write(op Op, f func() error) error {
 	if g.halter.Halted() {
-		g.halter.Stop(nil)
+		return g.stop(op, nil)
 	}
 	start := time.Now()
 	stop := g.watch(op)
@@ -54,17 +54,28 @@ func (g *guard) write(op Op, f func() error) error {
 		}
 		err = &halt.Error{Cause: halt.ErrStorage, Op: string(op), Err: err, Advice: advice}
 		if g.writesArmed.Load() {
-			g.halter.Stop(err)
+			return g.stop(op, err)
 		}
 		return err
 	}
 	if g.halter.Halted() { // it hung and came back: too late
-		g.halter.Stop(nil)
+		return g.stop(op, nil)
 	}
 	if g.observe != nil {
 		g.observe(op, time.Since(start))
 	}
 	return nil
+}
+
+// stop halts the node, and holds the goroutine of a write until the node closes. Then the
+// goroutine ends, except that of a snapshot: raft can do without a snapshot, and only
+// that goroutine completes the future that the node waits for.
+func (g *guard) stop(op Op, err error) error {
+	if op != opSnapshot {
+		g.halter.Stop(err)
+	}
+	g.halter.Hold(err)
+	return g.halter.Cause()
 }
 
 // stallTicks is in how many steps the time of an operation is counted.
