@@ -143,3 +143,24 @@ func TestSnapshotFilesLeaveNoRest(t *testing.T) {
 		t.Errorf("left behind: %v", names)
 	}
 }
+
+// An old snapshot that has lost its state is removed like any other: an error would halt the node.
+func TestSnapshotWithoutItsStateIsRemoved(t *testing.T) {
+	dir := t.TempDir()
+	s := openSnapshotFiles(t, dir)
+	damaged := newSink(t, s, 1)
+	if err := damaged.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(filepath.Join(dir, snapDir, damaged.ID(), snapStateFile)); err != nil {
+		t.Fatal(err)
+	}
+	for i := range uint64(snapshotsKept) {
+		if err := newSink(t, s, 2+i).Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if names := snapshotNames(t, dir); len(names) != snapshotsKept {
+		t.Errorf("snapshots %v, want %d", names, snapshotsKept)
+	}
+}

@@ -466,7 +466,7 @@ func (s *fileSnapshots) removeOldest(keep int) error {
 		}
 		path += tmpSuffix
 		if s.count(old.ID, 0) == 0 { // else its reader needs all of it
-			if err := shorten(filepath.Join(path, snapStateFile)); err != nil {
+			if err := shorten(filepath.Join(path, snapStateFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return fmt.Errorf("remove a snapshot: %w", err)
 			}
 		}
