@@ -82,7 +82,10 @@ func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) (lockcluster.Re
 	n.batcher.setClosed(errFrozen)
 	defer n.batcher.setClosed(nil)
 	n.logger.Warn("restoring a backup", "index", mem.View().Index())
-	if err := n.batcher.drain(ctx); err != nil {
+	// The audit log has the restore, so it goes on without its caller. That record's entry may still count as in flight.
+	draining, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainMax)
+	defer cancel()
+	if err := n.batcher.drain(draining); err != nil {
 		return lockcluster.Result{}, err
 	}
 	// While nothing is proposed, only a leader that has applied the whole log is confirmed. A barrier would leave an
