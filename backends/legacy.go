@@ -305,7 +305,7 @@ func (b *legacy) raise(ctx context.Context, f Fence, c Claim) error {
 	}
 	changed, err := b.store.Raise(ctx, f, c)
 	if b.shared && (changed || err != nil || !b.raised || c.ID != b.wantID) {
-		b.stale = true // else it is spared: a switch raises the fence twice while requests wait
+		b.stale = true // not after every raise: requests wait for a switch's
 	}
 	if err != nil {
 		return b.noteError(err)
