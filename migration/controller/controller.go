@@ -95,7 +95,8 @@ type Config struct {
 	// RequestTimeout bounds a call whose context has no deadline (10 s).
 	RequestTimeout time.Duration
 
-	step func(name string) // told of each of [Steps]; nil but in tests
+	step     func(name string) // told of each of [Steps]; nil but in tests
+	readHold time.Duration     // readHoldDefault but in tests
 }
 
 // Controller routes requests between the two systems. Use [Open].
@@ -105,9 +106,10 @@ type Controller struct {
 	log    *slog.Logger
 	legacy *legacy
 
-	state atomic.Pointer[lockcluster.Migration] // as of the newest applied entry
-	movMu sync.Mutex                            // guards moved
-	moved chan struct{}                         // closed when state changes
+	state   atomic.Pointer[lockcluster.Migration] // as of the newest applied entry
+	movMu   sync.Mutex                            // guards moved and movedAt
+	moved   chan struct{}                         // closed when state changes
+	movedAt time.Time                             // when it last did
 
 	termMu sync.Mutex // guards term
 	term   *term      // while this node leads and is ready, else nil
@@ -128,6 +130,9 @@ type Controller struct {
 func Open(cfg Config) *Controller {
 	if cfg.RequestTimeout == 0 {
 		cfg.RequestTimeout = 10 * time.Second
+	}
+	if cfg.readHold == 0 {
+		cfg.readHold = readHoldDefault
 	}
 	if cfg.Metrics == nil {
 		cfg.Metrics, _ = health.NewMigrationMetrics(nil) // registers nothing, so nothing fails
@@ -178,7 +183,7 @@ func (c *Controller) NoteMigration(m lockcluster.Migration) {
 	defer c.movMu.Unlock()
 	c.state.Store(&m)
 	close(c.moved)
-	c.moved = make(chan struct{})
+	c.moved, c.movedAt = make(chan struct{}), time.Now()
 	c.cfg.Metrics.SetState(m)
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/fsm/state"
@@ -17,15 +18,47 @@ func legacyReads(m *lockcluster.Migration) bool {
 	return m.Decides(m.Namespace) == lockcluster.SystemLegacy
 }
 
+// readHoldDefault is how long reads are held after the gate has closed. A switch that
+// takes longer is in trouble, and an operator needs to see the locks then.
+const readHoldDefault = time.Second
+
+// holdRead waits while the gate is closed and a Redis would be read, but leaves the read
+// most of its time. A backend serves one call at a time: each call of a switch would wait
+// for a client's reading of all keys, and all requests wait for the switch. A file is read
+// from memory. What a read returns is right with or without this wait.
+func (c *Controller) holdRead(ctx context.Context) {
+	held := func(m *lockcluster.Migration) bool { return m.GateClosed && m.Legacy == KindRedis && legacyReads(m) }
+	if !held(c.state.Load()) {
+		return
+	}
+	c.movMu.Lock()
+	limit := c.cfg.readHold - time.Since(c.movedAt)
+	c.movMu.Unlock()
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/4)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for m, moved := c.changedState(); held(m); m, moved = c.changedState() {
+		select {
+		case <-moved:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
 // Read calls f with a state that contains everything answered before the call:
 // the enhanced system's, with the legacy system's namespace as that has it
-// while it decides. f must be short and must not block.
+// while it decides. f must be short and must not block. A read of a Redis waits for
+// a switch that is under way, up to a second.
 //
 // A legacy read is of a moment after the migration state was read, and the
 // legacy system then holds what was decided up to some moment after the call,
 // by whichever system: a mirror is never ahead of its source, nor behind what
 // it was when the gate opened.
 func (c *Controller) Read(ctx context.Context, f func(r state.Reader, index uint64)) error {
+	c.holdRead(ctx)
 	var m lockcluster.Migration
 	index := uint64(0)
 	err := c.node.Read(ctx, func(r state.Reader, at uint64) {
@@ -52,6 +85,7 @@ func (c *Controller) Read(ctx context.Context, f func(r state.Reader, index uint
 // record, so that while it is behind it is no picture of one moment.
 func (c *Controller) View(ctx context.Context) (*state.View, error) {
 	for {
+		c.holdRead(ctx)
 		view, err := c.node.View(ctx)
 		if err != nil {
 			return nil, err
