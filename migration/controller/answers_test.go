@@ -92,3 +92,68 @@ func TestLostAnswerIsNotForgotten(t *testing.T) {
 		})
 	}
 }
+
+// A request that has changed something, or may have, is not answered with an error
+// that says otherwise when a later try of it fails.
+func TestFailedTryDoesNotDenyAnEarlierOne(t *testing.T) {
+	// around has f stand in for the first request that is forwarded to the leader.
+	around := func(s *site, f func(next func() error) error) {
+		s.setHooks(nil, func(_, _, method string, next func() error) error {
+			if method != pb.ControllerService_Decide_FullMethodName {
+				return next()
+			}
+			s.setHooks(nil, nil, nil)
+			return f(next)
+		}, nil)
+	}
+	do := func(t *testing.T, s *site, req lockcluster.Request) lockcluster.Result {
+		res, err := s.ctl("n1").Do(t.Context(), lockcluster.RequestID{}, req)
+		if err != nil || !res.Status.Done() {
+			t.Errorf("%T: %s, %v", req, res.Status, err)
+		}
+		return res
+	}
+
+	t.Run("a pull request is unlocked in part", func(t *testing.T) {
+		s := newSite(t, nil)
+		s.inMode(lockcluster.ModeLegacy)
+		s.lead("n1")
+		one, other := acquire("acme/app", 7), acquire("acme/app", 7)
+		other.Key.Workspace = "other"
+		do(t, s, one)
+		do(t, s, other)
+		around(s, func(next func() error) error {
+			// A lock that was found and is not released makes for a second round.
+			do(t, s, lockcluster.Release{Namespace: other.Key.Namespace, Text: other.Key.Text()})
+			defer s.setHooks(nil, func(string, string, string, func() error) error { return asAnswer(lockcluster.ErrRefused) }, nil)
+			return next()
+		})
+		_, err := s.ctl("n2").Do(t.Context(), lockcluster.RequestID{}, lockcluster.ReleaseByPull{Namespace: one.Key.Namespace, Repo: "acme/app", Pull: 7})
+		s.setHooks(nil, nil, nil)
+		if holder := s.holder("n1", one); holder != "" {
+			t.Fatalf("the first round has left the lock of %s: %v", holder, err)
+		}
+		if !errors.Is(err, lockcluster.ErrOutcomeUnknown) || errors.Is(err, lockcluster.ErrNoLeader) {
+			t.Errorf("a lock was released, the client was told: %v", err)
+		}
+	})
+
+	t.Run("the next mode does not take the request", func(t *testing.T) {
+		s := newSite(t, nil)
+		s.inMode(lockcluster.ModeLegacy)
+		s.mustMode(lockcluster.ModeGradual, nil)
+		s.lead("n1")
+		lock := acquire("acme/app", 7)
+		granted := do(t, s, lock)
+		around(s, func(next func() error) error {
+			_ = next() // its answer is lost
+			s.mustMode(lockcluster.ModeLegacy, nil)
+			return errors.New("connection reset by peer")
+		})
+		_, err := s.ctl("n2").Do(t.Context(), lockcluster.RequestID{},
+			lockcluster.Extend{Namespace: lock.Key.Namespace, Text: lock.Key.Text(), Guard: lockcluster.Guard{Token: granted.Token}, TTL: time.Hour})
+		if !errors.Is(err, lockcluster.ErrOutcomeUnknown) {
+			t.Errorf("the answer was lost, the client was told: %v", err)
+		}
+	})
+}

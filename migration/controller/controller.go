@@ -253,7 +253,8 @@ func (c *Controller) Do(ctx context.Context, id lockcluster.RequestID, req lockc
 const retryPause = 20 * time.Millisecond
 
 // route tries until somebody has decided. Once a try has an unknown outcome, no
-// later failure makes it known: the request may have been carried out.
+// later failure makes it known: the request may have been carried out. The same
+// holds once a try has released a part of a pull request's locks.
 func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lockcluster.Request, ns string) (lockcluster.Result, error) {
 	if err := command.Validate(req); err != nil {
 		return lockcluster.Result{}, err
@@ -261,14 +262,18 @@ func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lo
 	start := time.Now()
 	why := errors.New("the gate is closed: a switch is under way")
 	var unknown error // of the first try that may have been carried out
+	var p, last resolved
+	var lastRes lockcluster.Result // to last, after which another target was chosen
 	fail := func(m *lockcluster.Migration, err error) (lockcluster.Result, error) {
-		if c.failed(ctx, m, req, start, err); unknown != nil {
+		switch c.failed(ctx, m, req, start, err); {
+		case unknown != nil:
 			err = unknown
+		case len(p.released) > 0:
+			//nolint:errorlint // its kind would say that nothing was changed
+			err = fmt.Errorf("%w: some locks were released, others may be left: %v", lockcluster.ErrOutcomeUnknown, err)
 		}
 		return lockcluster.Result{}, err
 	}
-	var p, last resolved
-	var lastRes lockcluster.Result // to last, after which another target was chosen
 	for {
 		m, moved := c.changedState()
 		if !serves(m, req, ns) {
@@ -277,6 +282,9 @@ func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lo
 				return fail(m, err)
 			}
 			if m = now; !serves(m, req, ns) {
+				if unknown != nil {
+					return lockcluster.Result{}, unknown
+				}
 				return lockcluster.Result{}, fmt.Errorf("%w: in mode %s there are no queues, sessions, batches and maintenances in namespace %s: "+
 					"they need the enhanced system to decide about all locks, see \"lockcluster migration status\"", lockcluster.ErrRefused, m.Mode, ns)
 			}
