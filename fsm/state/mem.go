@@ -18,8 +18,8 @@ type Mem struct {
 	hashes Hashes
 	index  uint64
 	term   uint64
-	view   *View  // copy of the present state, nil when a write came since
-	buf    []byte // scratch of recordHash
+	view   *View // copy of the present state, nil when a write came since
+	hasher recordHasher
 }
 
 // NewMem returns an empty store.
@@ -117,6 +117,7 @@ func (m *Mem) Replace(other *Mem) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.tree, m.hashes, m.index, m.term, m.view = other.tree, other.hashes, other.index, other.term, nil
+	m.hasher = other.hasher
 }
 
 // Restore fills an empty store with records; see the snapshot codec.
@@ -153,13 +154,13 @@ func (t *memTx) Put(key string, value []byte) {
 	old, had := t.tree.Set(key, value)
 	h := t.hashes.of(key)
 	if had {
-		h.sub(recordHash(&t.buf, key, old))
+		h.sub(t.hasher.removed(key, old))
 	}
-	h.add(recordHash(&t.buf, key, value))
+	h.add(t.hasher.added(key, value))
 }
 
 func (t *memTx) Delete(key string) {
 	if old, had := t.tree.Delete(key); had {
-		t.hashes.of(key).sub(recordHash(&t.buf, key, old))
+		t.hashes.of(key).sub(t.hasher.removed(key, old))
 	}
 }
