@@ -111,7 +111,7 @@ func (n *nodeService) Reading(ctx context.Context, r *pb.ReadingRequest) (*pb.Re
 	}
 	read, deleted, ok := n.readings.Ask(r.GetHost(), r.GetNamespace(), string(r.GetKey()))
 	if !ok {
-		return nil, fmt.Errorf("%w: the node has started again, and does not know yet what clients repeat", lockcluster.ErrNotReady)
+		return nil, fmt.Errorf("%w: the node cannot tell whether a client repeats its DEL", lockcluster.ErrNotReady)
 	}
 	return &pb.ReadingResponse{Read: wire.TokenToPB(read), Deleted: wire.TokenToPB(deleted)}, nil
 }

@@ -141,7 +141,7 @@ type Reservations interface {
 type Readings interface {
 	// Ask returns the grant of the lock under a Redis key that clients at host have
 	// read last, and the one that they have deleted if they may not know. ok is false
-	// if the node does not know what it did before it was started again.
+	// if the node cannot tell, for example because it was started again.
 	Ask(host, namespace, key string) (read, deleted lockcluster.Token, ok bool)
 }
 

@@ -69,7 +69,7 @@ type Config struct {
 	// Readings is the memory of what clients have read. nil: one of the server's own.
 	Readings *Readings
 	// OtherReadings asks the other nodes for their [Readings.Ask]; all is false if
-	// one of them does not answer. nil: there are no others.
+	// one of them does not answer or cannot tell. nil: there are no others.
 	OtherReadings func(ctx context.Context, host, namespace, key string) (found []Reading, all bool)
 	// Nodes lists the cluster. nil: this node alone.
 	Nodes func() []Node

@@ -172,7 +172,7 @@ func (c *conn) serve() {
 		c.guard.close()
 		c.out.close()
 		c.deadline.close()
-		c.delivery.close()
+		c.delivery.close(c.now)
 		_ = c.net.Close()
 	}()
 	if !c.authenticated {

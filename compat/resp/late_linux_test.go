@@ -86,6 +86,39 @@ func testLateWrite(t *testing.T, open func(*testing.T, *Server) lateClient, writ
 	}
 }
 
+// The link is cut before the last packet of a handshake, so the server sees the connection open when the link
+// is back. The write that comes with it is late all the same. A client that still waits is served.
+func TestLateWriteOfLateHandshake(t *testing.T) {
+	for name, gone := range map[string]bool{"gone": true, "waiting": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := mustOpen(t, newSystem(t))
+			other, ctx := newClient(t, s), t.Context()
+			key, value := testLock("acme/app", "d1", 1)
+			if err := other.Ping(ctx).Err(); err != nil {
+				t.Fatal(err)
+			}
+			l := newLink(t)
+			l.cutHandshakes(s)
+			client := newLateSocket(t, s)
+			defer client.close()
+			client.do("set", key, value) // not answered in time
+			want := value
+			if gone {
+				client.close()
+				want = ""
+			}
+			l.mend()
+			testutil.WaitFor(t, 30*time.Second, func() bool {
+				return promtest.ToFloat64(s.metrics.lateWrites) > 0 || other.Exists(ctx, key).Val() == 1
+			})
+			if got, err := other.Get(ctx, key).Result(); got != want {
+				t.Errorf("the lock is held by %.60q, %v, want %.60q", got, err, want)
+			}
+		})
+	}
+}
+
 // lateClient sends commands, and gives up on one that is not answered.
 type lateClient interface {
 	do(words ...any)

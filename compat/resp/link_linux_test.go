@@ -2,6 +2,7 @@ package resp
 
 import (
 	"fmt"
+	"math"
 	"net"
 	"slices"
 	"sync"
@@ -59,12 +60,29 @@ func (o openConns) over() (err error) {
 // drop has the socket of c receive nothing until the link is mended.
 func (l *link) drop(c net.Conn) {
 	l.t.Helper()
-	raw, err := c.(syscall.Conn).SyscallConn()
+	l.filter(c.(syscall.Conn), unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: 0})
+}
+
+// cutHandshakes has new connections to s receive their first packet and no other, until the link
+// is mended. For the client they are open.
+func (l *link) cutHandshakes(s *Server) {
+	l.t.Helper()
+	const flags, syn = 13, 0x02 // in the TCP header
+	l.filter(s.ln.(syscall.Conn),
+		unix.SockFilter{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: flags},
+		unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K, K: syn, Jf: 1},
+		unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: math.MaxUint16},
+		unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: 0})
+}
+
+// filter has a socket receive what a BPF program accepts, until the link is mended.
+func (l *link) filter(c syscall.Conn, code ...unix.SockFilter) {
+	l.t.Helper()
+	raw, err := c.SyscallConn()
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	nothing := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: 0}}
-	program := unix.SockFprog{Len: 1, Filter: &nothing[0]}
+	program := unix.SockFprog{Len: uint16(len(code)), Filter: &code[0]}
 	control(l.t, raw, func(fd int) error {
 		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &program)
 	})

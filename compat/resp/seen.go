@@ -213,31 +213,43 @@ type Reading struct {
 // Ask returns, as a [Reading] has it, what the clients at an address have done last
 // with the lock under a Redis key through this node. It is to be called for a DEL that
 // has arrived at another node: if that is the repetition of one that was carried out
-// here, this node expects no other. ok is false if this node may have done so before it
-// was started again.
+// here, this node expects no other. ok is false if this node cannot tell: it may have done
+// so before it was started again, or a proxy may have lost the answer.
 func (r *Readings) Ask(host, namespace, key string) (read, deleted lockcluster.Token, ok bool) {
 	k := reading{host, namespace, nameOf([]byte(key))}
-	out := r.ask(k, nil, time.Now())
+	out, unconfirmed := r.ask(k, nil, time.Now())
 	if !out.Deleted.IsZero() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.deleted.forget(k)
 	}
-	return out.Read, out.Deleted, !r.forgot()
+	return out.Read, out.Deleted, !r.forgot() && !unconfirmed
 }
 
-// ask does so for a DEL that has arrived over the connection by.
-func (r *Readings) ask(k reading, by *delivery, now time.Time) Reading {
+// ask does so for a DEL that has arrived over the connection by. unconfirmed is true if it may
+// repeat one whose answer only a proxy has received: it does not follow a read of the lock.
+func (r *Readings) ask(k reading, by *delivery, now time.Time) (out Reading, unconfirmed bool) {
 	r.mu.Lock()
 	deleted, read := r.deleted.marks[k], r.read.marks[k]
 	r.mu.Unlock()
-	out := Reading{Read: read.token}
-	if deleted.by != nil && deleted.by != by {
-		if age := now.Sub(deleted.at); age < RepeatedWithin && !deleted.by.arrived(deleted.command, age) {
-			out.Deleted = deleted.token
-		}
+	out.Read = read.token
+	age := now.Sub(deleted.at)
+	if deleted.by == nil || deleted.by == by || age >= RepeatedWithin {
+		return out, false
 	}
-	return out
+	if !deleted.by.arrived(deleted.command, age) {
+		out.Deleted = deleted.token
+		return out, false
+	}
+	return out, deleted.by.mayHaveGivenUp(deleted.command, age) && !r.wasJustRead(k, now)
+}
+
+// wasJustRead reports whether a client at the address has read the lock less than [justRead] ago.
+func (r *Readings) wasJustRead(k reading, now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	read := r.read.marks[k]
+	return !read.made && now.Sub(read.at) < justRead || now.Sub(r.pooled.marks[k].at) < justRead
 }
 
 // reading names what was read, and by whom. A connection's own table has no host.
@@ -311,10 +323,13 @@ type meaning struct {
 // A DEL that its client sends again, because it did not get the answer to the first
 // one, means the lock that the first one has deleted, whoever holds it now.
 func (c *conn) means(n name) meaning {
-	mine := c.s.cfg.Readings.ask(reading{c.host, c.namespace, n}, c.delivery, c.now)
+	mine, unconfirmed := c.s.cfg.Readings.ask(reading{c.host, c.namespace, n}, c.delivery, c.now)
 	if !mine.Deleted.IsZero() {
 		c.noteDeleted(n, mine.Deleted) // the answer to this one may be lost, too
 		return meaning{token: mine.Deleted, repeated: true}
+	}
+	if unconfirmed && !c.hasReadItself(n) && !c.isOld(n) {
+		return meaning{token: noGrant}
 	}
 	token, known := c.knows(n)
 	if known {
@@ -562,6 +577,13 @@ func (d *delivery) arrived(command uint64, age time.Duration) bool {
 	return there
 }
 
+// mayHaveGivenUp reports whether the client may repeat a command of that age whose answer has
+// arrived. The machine that has confirmed it may be a proxy. Only the client's next command shows
+// that it has the answer, or that it closes the connection before it can have timed out.
+func (d *delivery) mayHaveGivenUp(command uint64, age time.Duration) bool {
+	return age >= lateAfter && d.received.Load() < command
+}
+
 // hasAll reports whether the client has the answers to all that it has sent.
 func (d *delivery) hasAll() bool {
 	return d.answered.Load() == d.commands.Load() && delivered(d.conn)
@@ -580,11 +602,15 @@ func (d *delivery) noteRead() {
 // lostDelivery delivers nothing.
 var lostDelivery = new(delivery)
 
-// close notes the end of the connection; it must still be open here.
-func (d *delivery) close() {
-	if d.hasAll() {
-		d.end.Store(endAll)
-	} else {
+// close notes the end of the connection; it must still be open here. The newest command
+// began at last.
+func (d *delivery) close(last time.Time) {
+	if !d.hasAll() {
 		d.end.Store(endLost)
+		return
 	}
+	if time.Since(last) < lateAfter {
+		d.received.Store(d.answered.Load())
+	}
+	d.end.Store(endAll)
 }

@@ -58,7 +58,9 @@ func Open(cfg Config, sys System) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("register redis metrics: %w", err)
 	}
-	ln, err := backpressure.ListenConfig().Listen(context.Background(), "tcp", cfg.Addr)
+	lc := backpressure.ListenConfig()
+	lc.SetMultipathTCP(false) // late writes are told by the state of one TCP connection
+	ln, err := lc.Listen(context.Background(), "tcp", cfg.Addr)
 	if err != nil {
 		m.close()
 		return nil, fmt.Errorf("listen for redis clients: %w", err)

@@ -55,10 +55,16 @@ func onItsWay(c net.Conn) bool {
 }
 
 // sinceOpened returns how long ago c was opened, if nothing was sent to the client
-// yet. It counts the time for which c has waited to be accepted.
+// yet. It counts the time for which c has waited to be accepted, and a handshake whose end
+// was delayed: for the client the connection was open all that time.
 func sinceOpened(c net.Conn) time.Duration {
-	if info, ok := tcpInfo(c); ok {
-		return time.Duration(info.Last_data_sent) * time.Millisecond
+	info, ok := tcpInfo(c)
+	if !ok {
+		return 0
 	}
-	return 0
+	since := time.Duration(info.Last_data_sent) * time.Millisecond
+	if info.Total_retrans > 0 { // the SYN-ACK, which is sent again after a second (RFC 6298)
+		since += lateAfter + time.Millisecond
+	}
+	return since
 }

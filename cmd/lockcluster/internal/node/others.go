@@ -97,7 +97,7 @@ func (o *otherNodes) awayLocked(addr string) bool {
 
 var errAway = errors.New("the node has been away for long")
 
-// readings asks what clients at host have read; all is false if a node does not answer
+// readings asks what clients at host have read; all is false if a node does not answer, or cannot tell,
 // that may have carried out what a client repeats now.
 func (o *otherNodes) readings(ctx context.Context, host, namespace, key string) (found []resp.Reading, all bool) {
 	var mu sync.Mutex
