@@ -255,7 +255,7 @@ const retryPause = 20 * time.Millisecond
 // route tries until somebody has decided. Once a try has an unknown outcome, no
 // later failure makes it known: the request may have been carried out. The same
 // holds once a try has released a part of a pull request's locks.
-func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lockcluster.Request, ns string) (lockcluster.Result, error) {
+func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lockcluster.Request, ns string) (_ lockcluster.Result, err error) {
 	if err := command.Validate(req); err != nil {
 		return lockcluster.Result{}, err
 	}
@@ -264,14 +264,9 @@ func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lo
 	var unknown error // of the first try that may have been carried out
 	var p, last resolved
 	var lastRes lockcluster.Result // to last, after which another target was chosen
+	defer func() { err = afterEarlierTries(err, unknown, len(p.released) > 0) }()
 	fail := func(m *lockcluster.Migration, err error) (lockcluster.Result, error) {
-		switch c.failed(ctx, m, req, start, err); {
-		case unknown != nil:
-			err = unknown
-		case len(p.released) > 0:
-			//nolint:errorlint // its kind would say that nothing was changed
-			err = fmt.Errorf("%w: some locks were released, others may be left: %v", lockcluster.ErrOutcomeUnknown, err)
-		}
+		c.failed(ctx, m, req, start, err)
 		return lockcluster.Result{}, err
 	}
 	for {
@@ -282,9 +277,6 @@ func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lo
 				return fail(m, err)
 			}
 			if m = now; !serves(m, req, ns) {
-				if unknown != nil {
-					return lockcluster.Result{}, unknown
-				}
 				return lockcluster.Result{}, fmt.Errorf("%w: in mode %s there are no queues, sessions, batches and maintenances in namespace %s: "+
 					"they need the enhanced system to decide about all locks, see \"lockcluster migration status\"", lockcluster.ErrRefused, m.Mode, ns)
 			}
@@ -329,6 +321,22 @@ func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lo
 			return fail(m, fmt.Errorf("%w: %w", lockcluster.ErrNoLeader, why))
 		}
 	}
+}
+
+// afterEarlierTries returns the error of a request whose last try has failed with err. Only a
+// request of which no try can have changed anything gets an error that says so. unknown is the
+// error of a try that may have been carried out; released is true if one has released locks.
+func afterEarlierTries(err, unknown error, released bool) error {
+	switch {
+	case err == nil, errors.Is(err, errChangedSince):
+		return err
+	case unknown != nil:
+		return unknown
+	case released:
+		//nolint:errorlint // its kind would say that nothing was changed
+		return fmt.Errorf("%w: some locks were released, others may be left: %v", lockcluster.ErrOutcomeUnknown, err)
+	}
+	return err
 }
 
 // serves reports whether the system that decides about namespace ns by m takes requests of the type of req.

@@ -339,10 +339,10 @@ func (p *resolved) answer(req lockcluster.Request, res lockcluster.Result) (answ
 	case lockcluster.PutDocument:
 		return p.stored(r, res, first)
 	case lockcluster.ReleaseByPull:
+		res.Locks = slices.Concat(p.released, res.Locks)
 		if res.Status != lockcluster.StatusReleased {
 			break
 		}
-		res.Locks = slices.Concat(p.released, res.Locks)
 		left := p.left(&res)
 		if first && len(left) > 0 {
 			return res, true, nil
