@@ -51,6 +51,10 @@ func (n *Node) watchRemoval() {
 		case len(n.servers()) > 0:
 			warned = time.Now()
 			n.warnNoLeader()
+		case n.ClusterID() != "" && len(n.cfg.Join) == 0:
+			warned = time.Now()
+			n.logger.Warn("no leader: this node's log is empty, so it has neither the members nor the locks", "address", n.cfg.RaftAddr,
+				"advice", "start the other nodes and see that they can connect to that address: their leader sends this node the data; do not recover the cluster from this node")
 		case n.ClusterID() != "":
 			warned = time.Now()
 			n.logger.Warn("this node was added to the cluster, but no leader has reached it yet", "address", n.cfg.RaftAddr,

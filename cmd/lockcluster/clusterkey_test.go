@@ -67,6 +67,8 @@ func TestRecoverBesideNodesWithAKey(t *testing.T) {
 		}
 	}
 	lockclusterCommand(t, "cluster", "recover", "--data-dir", dirs[0], "--yes", "--cluster-key-file", key, "n1=127.0.0.1:7000").want(t, 1, "does not say what it is")
+	// --yes was refused, so it is not advised.
+	lockclusterCommand(t, "cluster", "recover", "--data-dir", dirs[0], "--cluster-key-file", key, "n1=127.0.0.1:7000").want(t, 2, "on a terminal without --yes")
 }
 
 // Nodes that have no cluster key in common say so, in the log and in the status, and do not advise what would harm:

@@ -106,7 +106,11 @@ func statusTable(w io.Writer, s statusView) {
 	if len(s.Namespaces) > 1 {
 		where = fmt.Sprintf(" in %d namespaces: %s", len(s.Namespaces), visible(strings.Join(s.Namespaces, ", ")))
 	}
-	say(w, "%s%s\n", counts(s.Locks, s.CommandLocks, s.Documents, " · ", " · "), where)
+	if len(s.Members) == 0 {
+		say(w, "the locks and members are not known to this node until a leader reaches it: ask another node\n")
+	} else {
+		say(w, "%s%s\n", counts(s.Locks, s.CommandLocks, s.Documents, " · ", " · "), where)
+	}
 	for _, text := range append([]string{s.Note, s.Warning}, s.Notes...) {
 		if text != "" {
 			say(w, "%s\n", visible(text))

@@ -135,6 +135,9 @@ func TestViewNote(t *testing.T) {
 	if statusTable(&out, statusView{Warning: "another cluster answers"}); !strings.Contains(out.String(), "another cluster answers\n") {
 		t.Error(out.String())
 	}
+	if strings.Contains(out.String(), "0 locks") {
+		t.Errorf("a node that has no data shows a count of locks:\n%s", &out)
+	}
 }
 
 // The cluster's status and an import's report are shown as they always were.

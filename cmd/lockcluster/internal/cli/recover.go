@@ -109,13 +109,17 @@ func (a *app) recover(ctx context.Context, dataDir, keyFile string, left []clust
 		return fmt.Errorf("recover: %w", err)
 	}
 	defer r.Close()
+	advice := adviceYes
 	if r.Alone {
 		unknown, err := checkOthersStopped(ctx, r, keyFile)
-		if err == nil && yes && len(unknown) > 0 {
-			err = fmt.Errorf("%s; if you are sure that no other node of this cluster runs, repeat on a terminal without --yes", strings.Join(unknown, "; "))
-		}
 		if err != nil {
 			return fmt.Errorf("recover: refused: %w", err)
+		}
+		if len(unknown) > 0 {
+			advice = "if you are sure that no other node of this cluster runs, repeat on a terminal without --yes"
+			if yes {
+				return fmt.Errorf("recover: refused: %s; %s", strings.Join(unknown, "; "), advice)
+			}
 		}
 		r.Warnings = append(r.Warnings, unknown...)
 	} else if err := checkNoneWentOnAlone(ctx, r, keyFile); err != nil {
@@ -130,7 +134,7 @@ func (a *app) recover(ctx context.Context, dataDir, keyFile string, left []clust
 		v.table(a.Err) // whoever is asked has to see it
 	}
 	if r.Alone && !yes {
-		if err := a.confirm(); err != nil {
+		if err := a.confirm(advice); err != nil {
 			return err
 		}
 	}

@@ -238,7 +238,7 @@ func (a *app) restore(ctx context.Context, c *connection, path string, yes bool)
 		say(a.Err, "The cluster has %s at log index %d%s.\nAll of it will be replaced by the backup's %s of log index %d.\n",
 			counts(s.Locks, s.CommandLocks, s.Documents, ", ", " and "), s.CommitIndex, note,
 			counts(b.Locks, b.CommandLocks, b.Documents, ", ", " and "), b.Index)
-		if err := a.confirm(); err != nil {
+		if err := a.confirm(adviceYes); err != nil {
 			return err
 		}
 	}
@@ -266,10 +266,13 @@ func (a *app) noteLegacy(ctx context.Context, c *connection, text string) {
 	}
 }
 
-// confirm asks for a "yes".
-func (a *app) confirm() error {
+// adviceYes is how to go on without a terminal where --yes is accepted.
+const adviceYes = "repeat with --yes if you mean it"
+
+// confirm asks for a "yes". advice says what to do if there is no terminal.
+func (a *app) confirm(advice string) error {
 	if in, ok := a.In.(io.Writer); !ok || !terminal(in) {
-		return usagef("there is no terminal to ask on: repeat with --yes if you mean it")
+		return usagef("there is no terminal to ask on: %s", advice)
 	}
 	say(a.Err, "Type yes to go on: ")
 	line, err := bufio.NewReader(a.In).ReadString('\n')
