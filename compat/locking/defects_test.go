@@ -397,7 +397,7 @@ func TestFailedSystemIsNotReplaced(t *testing.T) {
 	legacy := redistest.Start(t)
 	moving := e2e.Setup{Nodes: 3, Args: func(string) []string { return []string{"--legacy-redis", "redis://" + legacy.Addr + "/0"} }}.Start(t)
 	admin := dial(t, moving.GRPC()...)
-	if _, err := admin.SetMode(t.Context(), lockcluster.ModeRequest{Mode: "blue-green"}); err != nil {
+	if _, err := untilKnown(t.Context(), admin.SetMode, lockcluster.ModeRequest{Mode: "blue-green"}); err != nil {
 		t.Fatal(err)
 	}
 	m, err := locking.New(admin, locking.Config{Pull: pullRequest(1)})

@@ -203,7 +203,7 @@ func TestMigrationStress(t *testing.T) {
 	if _, err := apart.LockWithPriority(ctx, project, workspace, user, lockcluster.PriorityHigh); err != nil {
 		t.Errorf("waiting in a namespace that the legacy system does not cover: %v", err)
 	}
-	if _, err := admin.SetMode(ctx, lockcluster.ModeRequest{Mode: "blue-green"}); err != nil {
+	if _, err := untilKnown(ctx, admin.SetMode, lockcluster.ModeRequest{Mode: "blue-green"}); err != nil {
 		t.Fatal(err)
 	}
 	work := newLoad(20, 1<<30, 4)
@@ -227,7 +227,7 @@ func TestMigrationStress(t *testing.T) {
 	}
 	for _, to := range []string{"enhanced", "legacy", "enhanced"} {
 		workOn()
-		res, err := admin.Switch(ctx, lockcluster.SwitchRequest{To: to})
+		res, err := untilKnown(ctx, admin.Switch, lockcluster.SwitchRequest{To: to})
 		if err != nil {
 			t.Errorf("switch to %s: %v", to, err)
 			break
@@ -236,7 +236,7 @@ func TestMigrationStress(t *testing.T) {
 	}
 	workOn()
 	half := uint32(50)
-	if _, err := admin.SetMode(ctx, lockcluster.ModeRequest{Mode: "gradual", Percentage: &half}); err != nil {
+	if _, err := untilKnown(ctx, admin.SetMode, lockcluster.ModeRequest{Mode: "gradual", Percentage: &half}); err != nil {
 		t.Errorf("mode gradual: %v", err)
 	}
 	workOn()
@@ -244,5 +244,14 @@ func TestMigrationStress(t *testing.T) {
 	wg.Wait()
 	if held, err := m.List(ctx); err != nil || len(held) != 0 {
 		t.Errorf("locks that nobody released: %+v, %v", held, err)
+	}
+}
+
+// untilKnown repeats a change of the cluster that an election has cut short, as an operator would.
+func untilKnown[Request, Result any](ctx context.Context, change func(context.Context, Request) (Result, error), req Request) (Result, error) {
+	for {
+		if res, err := change(ctx, req); !errors.Is(err, lockcluster.ErrOutcomeUnknown) || ctx.Err() != nil {
+			return res, err
+		}
 	}
 }
