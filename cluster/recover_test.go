@@ -284,6 +284,13 @@ func TestInterruptedRecovery(t *testing.T) {
 	for _, id := range allNodes {
 		c.Crash(id)
 	}
+	if err := os.RemoveAll(filepath.Join(c.Dir("n2"), "raft", "wal")); err != nil {
+		t.Fatal(err)
+	}
+	second := []cluster.Member{{ID: "n2", RaftAddr: c.RaftAddr("n2")}}
+	if _, err := cluster.OpenRecovery(c.Dir("n2"), second); err == nil || !strings.Contains(err.Error(), "use the data of another node") {
+		t.Errorf("without the folder of the log: %v", err)
+	}
 	dir := c.Dir("n1")
 	if err := os.Rename(filepath.Join(dir, "raft"), filepath.Join(dir, "raft-before-20260101T000000Z")); err != nil {
 		t.Fatal(err)

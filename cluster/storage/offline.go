@@ -161,7 +161,7 @@ func (r *offlineReader) read() error {
 	last := entryID{r.info.LastTerm, r.info.LastIndex}
 	r.info.LostEnd = last.before(had)
 	if r.info.LostEnd && had != endUnknown {
-		r.info.warn("the log ends at entry %s, but had entry %s: acknowledged locks may be missing; prefer another node's data", last, had)
+		r.info.warn("the log ends at entry %s, but had entry %s: acknowledged locks may be missing; prefer another node's data, if there is one", last, had)
 	}
 	return err
 }
@@ -249,6 +249,9 @@ func (r *offlineReader) openLog() (log raft.LogStore, done func() error, err err
 		}
 		return log, log.Close, nil
 	}
+	if _, err := os.Stat(filepath.Join(r.raftPath, walDir)); errors.Is(err, fs.ErrNotExist) {
+		return nil, nil, fmt.Errorf("%s: %w: it is gone", walDir, errDamaged)
+	}
 	// raft-wal repairs what it opens, so it gets a copy.
 	dir, err := os.MkdirTemp("", "lockcluster-offline-*") // mode 0700
 	if err != nil {
@@ -280,7 +283,7 @@ func (r *offlineReader) warnIfDamaged(err error) error {
 	}
 	r.damage = err
 	r.info.warn("the log is damaged (%v): what was written there and later may be left out, though it was acknowledged; "+
-		"prefer another node's data", err)
+		"prefer another node's data, if there is one", err)
 	return nil
 }
 

@@ -49,6 +49,8 @@ says so; without a leader the exit code is 1.`,
 			return errors.New("there is no leader: some nodes have no cluster key in common; start every node with the same one (--cluster-key-file); 'lockcluster tls check' shows which keys they use")
 		case s.CommitIndex == 0 && len(s.Notes) > 0: // they say for whom a new cluster waits
 			return errors.New("there is no leader yet")
+		case len(s.Members) == 0:
+			return errors.New("there is no leader, and this node's log is empty: start the other nodes, or ask one of them with --endpoints")
 		case len(s.Members) == 1 && len(s.Notes) > 0:
 			return errors.New("no lock can be taken now, for the reason above")
 		}
@@ -106,8 +108,8 @@ func statusTable(w io.Writer, s statusView) {
 	if len(s.Namespaces) > 1 {
 		where = fmt.Sprintf(" in %d namespaces: %s", len(s.Namespaces), visible(strings.Join(s.Namespaces, ", ")))
 	}
-	if len(s.Members) == 0 {
-		say(w, "the locks and members are not known to this node until a leader reaches it: ask another node\n")
+	if (s.Leader == "" || len(s.Members) == 0) && s.Locks+s.CommandLocks+s.Documents == 0 { // after a start it has applied nothing
+		say(w, "the number of locks is not known until a leader reaches this node\n")
 	} else {
 		say(w, "%s%s\n", counts(s.Locks, s.CommandLocks, s.Documents, " · ", " · "), where)
 	}

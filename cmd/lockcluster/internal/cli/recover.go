@@ -60,7 +60,7 @@ The runbooks are in docs/OPERATIONS.md.`,
 		},
 	}
 	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data `directory` of this node, which must be stopped")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask; refused if another node of the cluster may still run")
 	addKeyFlag(cmd.Flags(), &keyFile)
 	return cmd
 }
