@@ -109,9 +109,11 @@ func (n *nodeService) Reading(ctx context.Context, r *pb.ReadingRequest) (*pb.Re
 	if n.readings == nil {
 		return nil, lockcluster.ErrUnimplemented
 	}
-	read, deleted, ok := n.readings.Ask(r.GetHost(), r.GetNamespace(), string(r.GetKey()))
+	found, ok := n.readings.Ask(r.GetHost(), r.GetNamespace(), string(r.GetKey()))
 	if !ok {
-		return nil, fmt.Errorf("%w: the node cannot tell whether a client repeats its DEL", lockcluster.ErrNotReady)
+		return nil, fmt.Errorf("%w: the node has started again, and does not know yet what clients repeat", lockcluster.ErrNotReady)
 	}
-	return &pb.ReadingResponse{Read: wire.TokenToPB(read), Deleted: wire.TokenToPB(deleted)}, nil
+	return &pb.ReadingResponse{
+		Read: wire.TokenToPB(found.Read), Deleted: wire.TokenToPB(found.Deleted), Unconfirmed: found.Unconfirmed, JustRead: found.JustRead,
+	}, nil
 }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/rpc/internal/wire"
 	pb "github.com/lockcluster/lockcluster/rpc/lockcluster/v1"
 )
@@ -121,11 +122,13 @@ func (p *Peers) Reserve(ctx context.Context, addr, namespace, key string) (again
 }
 
 // Reading asks the node at addr for its [Readings].
-func (p *Peers) Reading(ctx context.Context, addr, host, namespace, key string) (read, deleted lockcluster.Token, err error) {
+func (p *Peers) Reading(ctx context.Context, addr, host, namespace, key string) (compat.Reading, error) {
 	out := &pb.ReadingResponse{}
 	in := &pb.ReadingRequest{Host: host, Namespace: namespace, Key: []byte(key)}
-	err = p.call(ctx, addr, pb.NodeService_Reading_FullMethodName, in, out)
-	return wire.TokenFromPB(out.GetRead()), wire.TokenFromPB(out.GetDeleted()), err
+	err := p.call(ctx, addr, pb.NodeService_Reading_FullMethodName, in, out)
+	return compat.Reading{
+		Read: wire.TokenFromPB(out.GetRead()), Deleted: wire.TokenFromPB(out.GetDeleted()), Unconfirmed: out.GetUnconfirmed(), JustRead: out.GetJustRead(),
+	}, err
 }
 
 func (p *Peers) call(ctx context.Context, addr, method string, in, out proto.Message, opts ...grpc.CallOption) error {

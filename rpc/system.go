@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/fsm/state"
 )
 
@@ -139,10 +140,9 @@ type Reservations interface {
 
 // Readings knows what Redis clients have read; the table of package compat/resp is one.
 type Readings interface {
-	// Ask returns the grant of the lock under a Redis key that clients at host have
-	// read last, and the one that they have deleted if they may not know. ok is false
-	// if the node cannot tell, for example because it was started again.
-	Ask(host, namespace, key string) (read, deleted lockcluster.Token, ok bool)
+	// Ask returns what clients at host have done last with the lock under a Redis key. ok is
+	// false if the node does not know what it did before it was started again.
+	Ask(host, namespace, key string) (found compat.Reading, ok bool)
 }
 
 // Check is one condition for a node to be ready.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/auth"
+	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/fsm/state"
 	"github.com/lockcluster/lockcluster/internal/backpressure"
 )
@@ -69,8 +70,8 @@ type Config struct {
 	// Readings is the memory of what clients have read. nil: one of the server's own.
 	Readings *Readings
 	// OtherReadings asks the other nodes for their [Readings.Ask]; all is false if
-	// one of them does not answer or cannot tell. nil: there are no others.
-	OtherReadings func(ctx context.Context, host, namespace, key string) (found []Reading, all bool)
+	// one of them does not answer. nil: there are no others.
+	OtherReadings func(ctx context.Context, host, namespace, key string) (found []compat.Reading, all bool)
 	// Nodes lists the cluster. nil: this node alone.
 	Nodes func() []Node
 

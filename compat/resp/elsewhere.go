@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/fsm/state"
 )
 
@@ -12,7 +13,7 @@ import (
 
 // heard is what the other nodes have answered about a lock; see [Config].
 type heard struct {
-	found []Reading
+	found []compat.Reading
 	all   bool
 }
 
@@ -58,14 +59,11 @@ func (c *conn) askAhead(keys [][]byte) {
 // may end at several nodes, and a client goes to another one when its own is away.
 // token is what the client has read here, zero for nothing. If it is known to mean that,
 // another node may only say that this DEL is a repetition: what somebody has read there
-// meanwhile is not meant.
-func (c *conn) meansElsewhere(n name, token lockcluster.Token, read bool) meaning {
-	m := meaning{token: token}
-	if c.s.cfg.OtherReadings == nil {
-		return m
-	}
+// meanwhile is not meant. unconfirmed is this node's [compat.Reading.Unconfirmed].
+func (c *conn) meansElsewhere(n name, token lockcluster.Token, unconfirmed bool) meaning {
+	m, read, followsRead := meaning{token: token}, c.hasRead(n), c.followsRead(n)
 	heard, asked := c.heard[n]
-	if !asked {
+	if !asked && c.s.cfg.OtherReadings != nil {
 		heard = c.askOthers(n)
 	}
 	delete(c.heard, n) // what they have said counts once
@@ -77,6 +75,13 @@ func (c *conn) meansElsewhere(n name, token lockcluster.Token, read bool) meanin
 		if !read && m.token.Less(other.Read) {
 			m.token = other.Read
 		}
+		unconfirmed, followsRead = unconfirmed || other.Unconfirmed, followsRead || other.JustRead
+	}
+	if unconfirmed && !followsRead && !c.isOld(n) {
+		return meaning{token: noGrant} // a proxy may have lost the answer to an earlier try
+	}
+	if c.s.cfg.OtherReadings == nil {
+		return m
 	}
 	unread := c.goRedis && m.token.IsZero() // Atlantis reads a lock before it deletes it
 	if (!heard.all || c.s.cfg.Readings.forgot() || unread) && !c.isOld(n) {
@@ -99,7 +104,7 @@ func (c *conn) mayHaveRead(n name, token lockcluster.Token) bool {
 		return false
 	}
 	heard := c.askOthers(n)
-	return !heard.all || slices.ContainsFunc(heard.found, func(other Reading) bool { return other.Read == token })
+	return !heard.all || slices.ContainsFunc(heard.found, func(other compat.Reading) bool { return other.Read == token })
 }
 
 // isOld reports whether the lock that is there now was granted before an earlier try of

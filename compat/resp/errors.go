@@ -24,7 +24,7 @@ const (
 	textLegacy    = "CLUSTERDOWN the legacy system decides about this and did not answer in time; nothing was changed, try again"
 	textUnknown   = "CLUSTERDOWN the outcome is unknown: the request may have taken effect or not; repeating it is safe"
 	textOnce      = "UNKNOWN the outcome is unknown: the request may have taken effect or not; look at what is there before you repeat it"
-	textKept      = "UNKNOWN the lock is another one than you have read, or this may be an earlier DEL that was sent again; it was kept: read it, and delete it again if you mean it"
+	textKept      = "UNKNOWN the lock is another one than you have read, or this may be an earlier DEL that was sent again; it was kept: if you mean it, read it and delete it again over one connection"
 	textKeptSome  = "UNKNOWN %d of %d keys were deleted; at least one lock was kept, as it may have been taken since you have read it: look, and delete it again if you mean it"
 	textPartly    = "UNKNOWN %d of %d keys were deleted before this happened: %s"
 	textStopping  = "CLUSTERDOWN this node is stopping; nothing was changed, try again"

@@ -282,7 +282,7 @@ func TestDelOfANewLockAsksNobody(t *testing.T) {
 	r.start = r.start.Add(-time.Hour) // grants at its start may have been missed
 	asked := 0
 	ask := nodes[0].cfg.OtherReadings
-	nodes[0].cfg.OtherReadings = func(ctx context.Context, host, namespace, key string) ([]Reading, bool) {
+	nodes[0].cfg.OtherReadings = func(ctx context.Context, host, namespace, key string) ([]compat.Reading, bool) {
 		asked++
 		return ask(ctx, host, namespace, key)
 	}
@@ -331,9 +331,9 @@ func twoNodes(t *testing.T, sys *memorySystem) (nodes []*Server) {
 	for i := range readings {
 		nodes = append(nodes, mustOpen(t, sys, func(c *Config) {
 			c.Readings = readings[i]
-			c.OtherReadings = func(_ context.Context, host, namespace, key string) ([]Reading, bool) {
-				read, deleted, ok := readings[1-i].Ask(host, namespace, key)
-				return []Reading{{Read: read, Deleted: deleted}}, ok
+			c.OtherReadings = func(_ context.Context, host, namespace, key string) ([]compat.Reading, bool) {
+				found, ok := readings[1-i].Ask(host, namespace, key)
+				return []compat.Reading{found}, ok
 			}
 		}))
 	}
@@ -704,11 +704,11 @@ func TestDelRepeatedTwice(t *testing.T) {
 	nodes := twoNodes(t, sys)
 	ask := nodes[1].cfg.OtherReadings
 	lost := false
-	nodes[1].cfg.OtherReadings = func(ctx context.Context, host, namespace, key string) ([]Reading, bool) {
+	nodes[1].cfg.OtherReadings = func(ctx context.Context, host, namespace, key string) ([]compat.Reading, bool) {
 		found, all := ask(ctx, host, namespace, key)
 		if !lost {
 			lost = true
-			return []Reading{{}}, false
+			return []compat.Reading{{}}, false
 		}
 		return found, all
 	}

@@ -120,22 +120,24 @@ func TestRepeatedDelBehindProxy(t *testing.T) {
 // the next lock's release.
 func TestDelAfterEarlierDelOfIdleConnection(t *testing.T) {
 	for name, test := range map[string]struct {
-		closed         bool // the connection of the earlier DEL
-		reads, deletes int  // connections; reads < 0: none does
+		closed                bool // the connection of the earlier DEL
+		takes, reads, deletes int  // connections, from 3 on to the other node; reads < 0: none does
 	}{
-		"read over the same connection": {reads: 1, deletes: 1},
-		"read over another one":         {reads: 2, deletes: 1},
-		"at another node":               {reads: 3, deletes: 3},
-		"read here, deleted elsewhere":  {reads: 1, deletes: 3},
-		"closed, and nothing read":      {closed: true, reads: -1, deletes: 1},
+		"read over the same connection": {takes: 2, reads: 1, deletes: 1},
+		"read over another one":         {takes: 2, reads: 2, deletes: 1},
+		"at another node":               {takes: 3, reads: 3, deletes: 3},
+		"read here, deleted elsewhere":  {takes: 2, reads: 1, deletes: 3},
+		"read elsewhere, deleted here":  {takes: 3, reads: 3, deletes: 1},
+		"two connections elsewhere":     {takes: 3, reads: 3, deletes: 4},
+		"closed, and nothing read":      {closed: true, takes: 2, reads: -1, deletes: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			nodes := twoNodes(t, newSystem(t))
-			conns := []*wire{dialGoRedis(t, nodes[0]), dialGoRedis(t, nodes[0]), dialGoRedis(t, nodes[0]), dialGoRedis(t, nodes[1])}
+			conns := []*wire{dialGoRedis(t, nodes[0]), dialGoRedis(t, nodes[0]), dialGoRedis(t, nodes[0]), dialGoRedis(t, nodes[1]), dialGoRedis(t, nodes[1])}
 			key, first := testLock("acme/app", "d1", 1)
 			_, second := testLock("acme/app", "d1", 2)
-			conns[0].do("set", key, first)
+			conns[test.takes].do("set", key, first)
 			conns[0].do("del", key)
 			earlier := nodes[0].cfg.Readings.deletionOf(t, key).by
 			testutil.WaitFor(t, 10*time.Second, earlier.hasAll)
@@ -144,7 +146,7 @@ func TestDelAfterEarlierDelOfIdleConnection(t *testing.T) {
 				testutil.WaitFor(t, 10*time.Second, func() bool { return earlier.end.Load() != endNone })
 			}
 			nodes[0].cfg.Readings.ageDeletions(2 * lateAfter)
-			conns[2].do("set", key, second)
+			conns[test.takes].do("set", key, second)
 			conns[test.deletes].do("ping")
 			if test.reads >= 0 {
 				conns[test.reads].do("get", key)

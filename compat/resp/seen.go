@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/compat"
 )
 
 const (
@@ -204,44 +205,38 @@ func (r *Readings) deletedElsewhere(k reading) bool {
 	return !last.released || !r.seesGrants(k.namespace) || last.at.Sub(r.start) <= before
 }
 
-// Reading is what a client has done last with a lock.
-type Reading struct {
-	Read    lockcluster.Token // the grant that it has read or made; zero: none
-	Deleted lockcluster.Token // the grant that it has deleted, if it may not know; zero: none
-}
-
-// Ask returns, as a [Reading] has it, what the clients at an address have done last
+// Ask returns what the clients at an address have done last
 // with the lock under a Redis key through this node. It is to be called for a DEL that
 // has arrived at another node: if that is the repetition of one that was carried out
-// here, this node expects no other. ok is false if this node cannot tell: it may have done
-// so before it was started again, or a proxy may have lost the answer.
-func (r *Readings) Ask(host, namespace, key string) (read, deleted lockcluster.Token, ok bool) {
-	k := reading{host, namespace, nameOf([]byte(key))}
-	out, unconfirmed := r.ask(k, nil, time.Now())
+// here, this node expects no other. ok is false if this node may have done so before it
+// was started again.
+func (r *Readings) Ask(host, namespace, key string) (out compat.Reading, ok bool) {
+	k, now := reading{host, namespace, nameOf([]byte(key))}, time.Now()
+	out = r.ask(k, nil, now)
+	out.JustRead = r.wasJustRead(k, now)
 	if !out.Deleted.IsZero() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.deleted.forget(k)
 	}
-	return out.Read, out.Deleted, !r.forgot() && !unconfirmed
+	return out, !r.forgot()
 }
 
-// ask does so for a DEL that has arrived over the connection by. unconfirmed is true if it may
-// repeat one whose answer only a proxy has received: it does not follow a read of the lock.
-func (r *Readings) ask(k reading, by *delivery, now time.Time) (out Reading, unconfirmed bool) {
+// ask does so for a DEL that has arrived over the connection by. It leaves out JustRead, which is
+// rarely needed.
+func (r *Readings) ask(k reading, by *delivery, now time.Time) compat.Reading {
 	r.mu.Lock()
 	deleted, read := r.deleted.marks[k], r.read.marks[k]
 	r.mu.Unlock()
-	out.Read = read.token
-	age := now.Sub(deleted.at)
-	if deleted.by == nil || deleted.by == by || age >= RepeatedWithin {
-		return out, false
-	}
-	if !deleted.by.arrived(deleted.command, age) {
+	out := compat.Reading{Read: read.token}
+	switch age := now.Sub(deleted.at); {
+	case deleted.by == nil, deleted.by == by, age >= RepeatedWithin:
+	case !deleted.by.arrived(deleted.command, age):
 		out.Deleted = deleted.token
-		return out, false
+	default:
+		out.Unconfirmed = deleted.by.mayHaveGivenUp(deleted.command, age)
 	}
-	return out, deleted.by.mayHaveGivenUp(deleted.command, age) && !r.wasJustRead(k, now)
+	return out
 }
 
 // wasJustRead reports whether a client at the address has read the lock less than [justRead] ago.
@@ -323,19 +318,22 @@ type meaning struct {
 // A DEL that its client sends again, because it did not get the answer to the first
 // one, means the lock that the first one has deleted, whoever holds it now.
 func (c *conn) means(n name) meaning {
-	mine, unconfirmed := c.s.cfg.Readings.ask(reading{c.host, c.namespace, n}, c.delivery, c.now)
+	mine := c.s.cfg.Readings.ask(reading{c.host, c.namespace, n}, c.delivery, c.now)
 	if !mine.Deleted.IsZero() {
 		c.noteDeleted(n, mine.Deleted) // the answer to this one may be lost, too
 		return meaning{token: mine.Deleted, repeated: true}
 	}
-	if unconfirmed && !c.hasReadItself(n) && !c.isOld(n) {
-		return meaning{token: noGrant}
-	}
 	token, known := c.knows(n)
-	if known {
+	if known && (!mine.Unconfirmed || c.followsRead(n)) {
 		return meaning{token: token}
 	}
-	return c.meansElsewhere(n, token, c.hasRead(n))
+	return c.meansElsewhere(n, token, mine.Unconfirmed)
+}
+
+// followsRead reports whether a DEL follows a read of n through this node. A repeated one does
+// so by chance only.
+func (c *conn) followsRead(n name) bool {
+	return c.hasReadItself(n) || c.s.cfg.Readings.wasJustRead(reading{c.host, c.namespace, n}, c.now)
 }
 
 // knows returns the newest grant of n that this client has read through this node, and

@@ -622,7 +622,11 @@ type ReadingResponse struct {
 	// The grant that they have read or made last.
 	Read *Token `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
 	// The grant that one of them has deleted, if it may not have got the answer.
-	Deleted       *Token `protobuf:"bytes,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	Deleted *Token `protobuf:"bytes,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	// The answer to a DEL has arrived, but perhaps only at a proxy.
+	Unconfirmed bool `protobuf:"varint,3,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	// The lock was read so recently that a DEL can be the second half of an unlock.
+	JustRead      bool `protobuf:"varint,4,opt,name=just_read,json=justRead,proto3" json:"just_read,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -671,6 +675,20 @@ func (x *ReadingResponse) GetDeleted() *Token {
 	return nil
 }
 
+func (x *ReadingResponse) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return false
+}
+
+func (x *ReadingResponse) GetJustRead() bool {
+	if x != nil {
+		return x.JustRead
+	}
+	return false
+}
+
 var File_rpc_lockcluster_v1_node_proto protoreflect.FileDescriptor
 
 const file_rpc_lockcluster_v1_node_proto_rawDesc = "" +
@@ -703,10 +721,12 @@ const file_rpc_lockcluster_v1_node_proto_rawDesc = "" +
 	"\x0eReadingRequest\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"m\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xac\x01\n" +
 	"\x0fReadingResponse\x12)\n" +
 	"\x04read\x18\x01 \x01(\v2\x15.lockcluster.v1.TokenR\x04read\x12/\n" +
-	"\adeleted\x18\x02 \x01(\v2\x15.lockcluster.v1.TokenR\adeleted2\xb0\x04\n" +
+	"\adeleted\x18\x02 \x01(\v2\x15.lockcluster.v1.TokenR\adeleted\x12 \n" +
+	"\vunconfirmed\x18\x03 \x01(\bR\vunconfirmed\x12\x1b\n" +
+	"\tjust_read\x18\x04 \x01(\bR\bjustRead2\xb0\x04\n" +
 	"\vNodeService\x12J\n" +
 	"\aPropose\x12\x1e.lockcluster.v1.ProposeRequest\x1a\x1f.lockcluster.v1.ProposeResponse\x12P\n" +
 	"\tReadIndex\x12 .lockcluster.v1.ReadIndexRequest\x1a!.lockcluster.v1.ReadIndexResponse\x12S\n" +

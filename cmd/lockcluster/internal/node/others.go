@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/compat/resp"
 )
 
@@ -28,7 +29,7 @@ const (
 type otherNodes struct {
 	addresses func() []string
 	status    func(ctx context.Context, addr string) error
-	reading   func(ctx context.Context, addr, host, namespace, key string) (read, deleted lockcluster.Token, err error)
+	reading   func(ctx context.Context, addr, host, namespace, key string) (compat.Reading, error)
 	since     time.Time // what was before is not known
 
 	mu    sync.Mutex // guards heard
@@ -40,7 +41,7 @@ func (r *runner) newOtherNodes() *otherNodes {
 		addresses: r.node.OtherAddresses, reading: r.peers.Reading, since: time.Now(), heard: map[string]time.Time{},
 		status: func(ctx context.Context, addr string) error {
 			if r.raft == nil { // another process on the same Redis
-				_, _, err := r.peers.Reading(ctx, addr, "", lockcluster.DefaultNamespace, "")
+				_, err := r.peers.Reading(ctx, addr, "", lockcluster.DefaultNamespace, "")
 				return err
 			}
 			_, err := r.peers.NodeStatus(ctx, addr)
@@ -97,9 +98,9 @@ func (o *otherNodes) awayLocked(addr string) bool {
 
 var errAway = errors.New("the node has been away for long")
 
-// readings asks what clients at host have read; all is false if a node does not answer, or cannot tell,
+// readings asks what clients at host have read; all is false if a node does not answer
 // that may have carried out what a client repeats now.
-func (o *otherNodes) readings(ctx context.Context, host, namespace, key string) (found []resp.Reading, all bool) {
+func (o *otherNodes) readings(ctx context.Context, host, namespace, key string) (found []compat.Reading, all bool) {
 	var mu sync.Mutex
 	lost := o.each(ctx, otherReadingsTimeout, func(ctx context.Context, addr string) error {
 		o.mu.Lock()
@@ -108,10 +109,10 @@ func (o *otherNodes) readings(ctx context.Context, host, namespace, key string) 
 		if away {
 			return errAway // and nobody waits for it
 		}
-		read, deleted, err := o.reading(ctx, addr, host, namespace, key)
+		one, err := o.reading(ctx, addr, host, namespace, key)
 		mu.Lock()
 		defer mu.Unlock()
-		found = append(found, resp.Reading{Read: read, Deleted: deleted})
+		found = append(found, one)
 		return err
 	})
 	return found, !lost

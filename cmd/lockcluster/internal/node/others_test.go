@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/compat/resp"
 )
 
@@ -26,8 +26,8 @@ func TestLostNodeIsMissed(t *testing.T) {
 		o := &otherNodes{
 			addresses: func() []string { return []string{"n2"} }, since: time.Now(), heard: map[string]time.Time{},
 			status: func(context.Context, string) error { return answer() },
-			reading: func(context.Context, string, string, string, string) (read, deleted lockcluster.Token, err error) {
-				return read, deleted, answer()
+			reading: func(context.Context, string, string, string, string) (compat.Reading, error) {
+				return compat.Reading{}, answer()
 			},
 		}
 		ctx, cancel := context.WithCancel(t.Context())
