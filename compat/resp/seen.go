@@ -98,16 +98,19 @@ type Readings struct {
 	// legacy is the namespace in which a legacy system decides, nil for none: what it
 	// grants is told to the leader alone, and not always.
 	legacy atomic.Pointer[string]
-	// slots has two places for each lock, chosen by a digest of its key. Locks that share a slot
+	// These have two slots for each lock, chosen by a digest of its key. Locks that share a slot
 	// make its times later, never earlier, so the earlier of the two counts (a count-min sketch;
 	// Cormode and Muthukrishnan, 2005). A time that is too late costs a call to each other node.
-	slots [1 << 16]handOvers
+	// They take no mutex: whoever applies the log must not wait for clients.
+	grants [1 << 16]handOvers
+	// releases has the newest release in seconds since the start of the table, rounded up. At
+	// 3,000 releases a second, one DEL in twelve finds both its slots taken by other locks.
+	releases [1 << 19]atomic.Uint32
 }
 
-// handOvers is when a node has seen the newest grant of the locks of a slot, the one before,
-// and the newest release, since the start of the table; 0: never. It takes no mutex:
-// whoever applies the log must not wait for clients.
-type handOvers struct{ granted, before, released atomic.Int64 }
+// handOvers is when a node has seen the newest grant of the locks of a slot, and the one before,
+// since the start of the table; 0: never.
+type handOvers struct{ granted, before atomic.Int64 }
 
 // NewReadings returns an empty table.
 func NewReadings() *Readings {
@@ -123,29 +126,35 @@ func (r *Readings) forgot() bool { return r.again && time.Since(r.start) < Repea
 
 var grantSeed = maphash.MakeSeed()
 
-func (r *Readings) slotsOf(namespace, key string) [2]*handOvers {
+// slotsOf returns the two slots of a lock in a table. They are never the same.
+func slotsOf[T any](table []T, namespace, key string) [2]*T {
 	var h maphash.Hash
 	h.SetSeed(grantSeed)
 	_, _ = h.WriteString(namespace)
 	_, _ = h.WriteString(key)
-	const half = uint64(len(r.slots) / 2) // the two are never the same
-	sum := h.Sum64()
-	return [2]*handOvers{&r.slots[sum%half], &r.slots[half+sum/half%half]}
+	sum, half := h.Sum64(), uint64(len(table)/2)
+	return [2]*T{&table[sum%half], &table[half+sum/half%half]}
 }
 
-// timesOf returns the latest possible times of a lock's newest grant, the one before, and its
-// newest release, since the start of the table.
-func (r *Readings) timesOf(namespace, key string) (granted, before, released time.Duration) {
-	s, unseen := r.slotsOf(namespace, key), r.unseen.Load()
+// grantsOf returns the latest possible times of a lock's newest grant and the one before, since
+// the start of the table.
+func (r *Readings) grantsOf(namespace, key string) (granted, before time.Duration) {
+	s, unseen := slotsOf(r.grants[:], namespace, key), r.unseen.Load()
 	latest := func(a, b *atomic.Int64) time.Duration { return time.Duration(max(min(a.Load(), b.Load()), unseen)) }
-	return latest(&s[0].granted, &s[1].granted), latest(&s[0].before, &s[1].before), latest(&s[0].released, &s[1].released)
+	return latest(&s[0].granted, &s[1].granted), latest(&s[0].before, &s[1].before)
+}
+
+// releaseOf returns the latest possible time of a lock's newest release, since the start of the table.
+func (r *Readings) releaseOf(namespace, key string) time.Duration {
+	s := slotsOf(r.releases[:], namespace, key)
+	return max(time.Duration(min(s[0].Load(), s[1].Load()))*time.Second, time.Duration(r.unseen.Load()))
 }
 
 // NoteGrant is to be called for every lock that the log grants, with its Redis key.
 func (r *Readings) NoteGrant(namespace, key string) {
 	r.fed.Store(true)
 	now := int64(time.Since(r.start))
-	for _, s := range r.slotsOf(namespace, key) {
+	for _, s := range slotsOf(r.grants[:], namespace, key) {
 		s.before.Store(s.granted.Load())
 		s.granted.Store(now)
 	}
@@ -155,9 +164,9 @@ func (r *Readings) NoteGrant(namespace, key string) {
 // it any lock may have been deleted lately.
 func (r *Readings) NoteRelease(namespace, key string) {
 	r.freed.Store(true)
-	now := int64(time.Since(r.start))
-	for _, s := range r.slotsOf(namespace, key) {
-		s.released.Store(now)
+	now := uint32(time.Since(r.start)/time.Second) + 1
+	for _, s := range slotsOf(r.releases[:], namespace, key) {
+		s.Store(now)
 	}
 }
 
@@ -186,7 +195,7 @@ func (r *Readings) seesGrants(namespace string) bool {
 // young reports whether a lock may have been granted while an earlier try of a DEL
 // that arrives now was under way.
 func (r *Readings) young(namespace, key string) bool {
-	granted, _, _ := r.timesOf(namespace, key)
+	granted, _ := r.grantsOf(namespace, key)
 	return !r.seesGrants(namespace) || time.Since(r.start)-granted < RepeatedWithin
 }
 
@@ -194,14 +203,14 @@ func (r *Readings) young(namespace, key string) bool {
 // through another node less than [RepeatedWithin] ago: one was, and not by this address through this one.
 func (r *Readings) deletedElsewhere(k reading) bool {
 	key := k.name.text()
-	_, _, released := r.timesOf(k.namespace, key)
+	released := r.releaseOf(k.namespace, key)
 	if !r.young(k.namespace, key) || r.seesGrants(k.namespace) && r.freed.Load() && time.Since(r.start)-released >= RepeatedWithin {
 		return false
 	}
 	r.mu.Lock()
 	last := r.deleted.marks[k]
 	r.mu.Unlock()
-	_, before, _ := r.timesOf(k.namespace, key)
+	_, before := r.grantsOf(k.namespace, key)
 	return !last.released || !r.seesGrants(k.namespace) || last.at.Sub(r.start) <= before
 }
 

@@ -49,3 +49,23 @@ func TestOtherLocksCauseFewCallsBetweenNodes(t *testing.T) {
 		}
 	})
 }
+
+// At 3,000 unlocks a second, few DELs of a lock's first grant ask the other nodes.
+func TestReleasesOfOtherLocksCauseFewCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ns, rate = lockcluster.DefaultNamespace, 3000
+		r, asked := NewReadings(), 0
+		for i := range 60 * rate {
+			time.Sleep(time.Second / rate)
+			k := reading{"10.0.0.9", ns, nameOf(fmt.Appendf(nil, "pr/acme/infra/d%d/default/", i))}
+			r.NoteGrant(ns, k.name.text())
+			if i >= 59*rate && r.deletedElsewhere(k) {
+				asked++
+			}
+			r.NoteRelease(ns, k.name.text())
+		}
+		if asked > rate/8 { // the digest has a random seed
+			t.Errorf("%d of %d DELs ask the other nodes, want about one in twelve", asked, rate)
+		}
+	})
+}
