@@ -93,7 +93,8 @@ var (
 	// adds data; nothing was proposed.
 	ErrNoSpace = errors.New("no disk space for documents")
 	// ErrOutcomeUnknown means that the request was proposed and may or may not
-	// be applied. Retry it under the same request id.
+	// be applied. Retry it under the same request id. Ask for it first: what else a
+	// node's error matches, such as [ErrClosed], is true of the last try only.
 	ErrOutcomeUnknown = errors.New("outcome unknown, retry with the same request id")
 	// ErrClosed means that the node or client was closed.
 	ErrClosed = errors.New("closed")

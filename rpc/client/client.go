@@ -87,11 +87,11 @@ func (c *Client) Close() error { return c.pool.close() }
 
 // Do has req decided and returns its result. With the zero id the client gives
 // the request a number of its own, which makes it exactly-once however often it
-// has to be sent; another id is used as it is.
+// has to be sent; another id is used as it is, and its errors say nothing of earlier calls.
 //
-// The errors: [lockcluster.ErrInvalid], [lockcluster.ErrOverloaded],
-// [lockcluster.ErrNoLeader] and [lockcluster.ErrClosed] mean that nothing was
-// proposed. An [OutcomeUnknownError] means that it may or may not be applied,
+// The errors: [lockcluster.ErrInvalid], [lockcluster.ErrOverloaded] and
+// [lockcluster.ErrNoLeader] mean that nothing was proposed, as does [lockcluster.ErrClosed]
+// by itself. An [OutcomeUnknownError] means that it may or may not be applied,
 // and carries the id to ask again with, which may fail in the same way; the client
 // keeps that id good for a minute. Ending ctx takes nothing back that was sent; with a
 // ctx that has ended already nothing is sent.

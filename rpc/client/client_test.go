@@ -9,11 +9,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/internal/testutil"
+	"github.com/lockcluster/lockcluster/rpc"
 	"github.com/lockcluster/lockcluster/rpc/client"
 	"github.com/lockcluster/lockcluster/rpc/internal/rpctest"
 )
@@ -172,6 +174,21 @@ func TestReplyLostAfterCommit(t *testing.T) {
 	}
 }
 
+// giveUpWhenBlocked sends req to a blocked system, and ends the call once it has arrived.
+func giveUpWhenBlocked(t *testing.T, s *rpctest.System, c *client.Client, req lockcluster.Request) error {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	failed := make(chan error, 1)
+	go func() {
+		_, err := c.Do(ctx, lockcluster.RequestID{}, req)
+		failed <- err
+	}()
+	testutil.WaitFor(t, 20*time.Second, func() bool { return s.Blocked.Load() > 0 })
+	cancel()
+	return <-failed
+}
+
 // A caller that gives up learns that the outcome is unknown, and finds out with
 // the id from the error.
 func TestOutcomeUnknown(t *testing.T) {
@@ -179,9 +196,7 @@ func TestOutcomeUnknown(t *testing.T) {
 	c := rpctest.Dial(t, client.Config{Endpoints: s.Endpoints()})
 	release := s.Block()
 	req := lockcluster.Acquire{Key: rpctest.Key(1), Owner: rpctest.Owner(1)}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	_, err := c.Do(ctx, lockcluster.RequestID{}, req)
+	err := giveUpWhenBlocked(t, s, c, req)
 	var unknown *client.OutcomeUnknownError
 	if !errors.As(err, &unknown) || !errors.Is(err, lockcluster.ErrOutcomeUnknown) || errors.Is(err, lockcluster.ErrNoLeader) {
 		t.Fatalf("got %v", err)
@@ -203,6 +218,58 @@ func TestOutcomeUnknown(t *testing.T) {
 		if res.Status == lockcluster.StatusForgotten {
 			break // answered, and acknowledged since
 		}
+	}
+}
+
+// failingNode answers the first request with an unknown outcome, and all others with later.
+type failingNode struct {
+	rpc.Node
+	later error
+	tries atomic.Int64
+}
+
+func (n *failingNode) Do(context.Context, lockcluster.RequestID, lockcluster.Request) (lockcluster.Result, error) {
+	if n.tries.Add(1) == 1 {
+		return lockcluster.Result{}, lockcluster.ErrOutcomeUnknown
+	}
+	return lockcluster.Result{}, n.later
+}
+
+// After a try that may have been carried out, no error says that nothing was done, whatever
+// later tries of the call, or later calls with its id, are told.
+func TestLaterRefusalDoesNotDenyAnEarlierTry(t *testing.T) {
+	for _, later := range []error{
+		lockcluster.ErrNoLeader, &lockcluster.NotLeaderError{}, lockcluster.ErrOverloaded, lockcluster.ErrClosed,
+		lockcluster.ErrInvalid, lockcluster.ErrDenied, lockcluster.ErrUnauthenticated, lockcluster.ErrNoSpace,
+		lockcluster.ErrRefused, lockcluster.ErrUnimplemented, lockcluster.ErrNotReady, lockcluster.ErrFenced,
+	} {
+		t.Run(later.Error(), func(t *testing.T) {
+			node := &failingNode{later: later}
+			s := rpctest.New(t, 1, func(_ *rpc.Config, sys *rpc.System) { node.Node, sys.Node = sys.Node, node })
+			c := rpctest.Dial(t, client.Config{Endpoints: s.Endpoints()})
+			req := lockcluster.Acquire{Key: rpctest.Key(1), Owner: rpctest.Owner(1)}
+			var id lockcluster.RequestID
+			for _, call := range []string{"first call", "call with its id"} {
+				ctx, cancel := context.WithCancel(t.Context())
+				before := node.tries.Load()
+				failed := make(chan error, 1)
+				go func() {
+					_, err := c.Do(ctx, id, req)
+					failed <- err
+				}()
+				testutil.WaitFor(t, 20*time.Second, func() bool { return len(failed) > 0 || node.tries.Load() > before+3 })
+				cancel()
+				err := <-failed
+				var unknown *client.OutcomeUnknownError
+				if !errors.As(err, &unknown) || !errors.Is(err, lockcluster.ErrOutcomeUnknown) {
+					t.Fatalf("%s: %v", call, err)
+				}
+				if errors.Is(err, later) || errors.Is(err, lockcluster.ErrNoLeader) || errors.As(err, new(*lockcluster.NotLeaderError)) {
+					t.Errorf("%s: the error also says that nothing was done: %v", call, err)
+				}
+				id = unknown.ID
+			}
+		})
 	}
 }
 

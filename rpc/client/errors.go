@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -56,9 +57,41 @@ type noAnswerError struct{ err error }
 func (e *noAnswerError) Error() string   { return e.err.Error() }
 func (e *noAnswerError) Unwrap() []error { return []error{lockcluster.ErrNoLeader, e.err} }
 
+// laterError is the error of a try or call after one that may have been carried out. That
+// the later one did nothing does not hold for both, so it matches no error that says so.
+type laterError struct{ err error }
+
+func (e laterError) Error() string { return e.err.Error() }
+
+// Is matches why there was no answer.
+func (e laterError) Is(target error) bool {
+	switch target { //nolint:errorlint // Is compares
+	case context.Canceled, context.DeadlineExceeded, ErrTLS, lockcluster.ErrLegacyUnavailable:
+		return errors.Is(e.err, target)
+	case lockcluster.ErrClosed: // the client's own: its caller must stop asking
+		return errors.Is(e.err, target) && !errors.As(e.err, new(*wire.RemoteError))
+	}
+	return false
+}
+
+// As finds an [UnansweredError].
+func (e laterError) As(target any) bool {
+	unanswered, ok := target.(**UnansweredError)
+	return ok && errors.As(e.err, unanswered)
+}
+
+// unknownError has the text of a call's last error, and matches [lockcluster.ErrOutcomeUnknown].
+type unknownError struct{ err error }
+
+func (e *unknownError) Error() string { return e.err.Error() }
+func (e *unknownError) Unwrap() []error {
+	return []error{lockcluster.ErrOutcomeUnknown, laterError{e.err}}
+}
+
 // OutcomeUnknownError says that a client gave up on a mutation that may or may
 // not have been applied. It matches [lockcluster.ErrOutcomeUnknown]; calling
-// [Client.Do] again with ID and the same request finds out.
+// [Client.Do] again with ID and the same request finds out. It matches no refusal
+// of a node, and [lockcluster.ErrClosed] only if the client was closed.
 type OutcomeUnknownError struct {
 	ID  lockcluster.RequestID
 	Err error // what the last try said
@@ -69,8 +102,8 @@ func (e *OutcomeUnknownError) Error() string {
 	return fmt.Sprintf("%v (client %s, sequence %d): %v", lockcluster.ErrOutcomeUnknown, e.ID.ClientID, e.ID.Sequence, e.Err)
 }
 
-// Unwrap returns the sentinel and the last try's error.
-func (e *OutcomeUnknownError) Unwrap() []error { return []error{lockcluster.ErrOutcomeUnknown, e.Err} }
+// Unwrap returns the sentinel, and of the last try's error why there was no answer.
+func (e *OutcomeUnknownError) Unwrap() error { return &unknownError{e.Err} }
 
 // changeUnknownError says that a change of the cluster may or may not have
 // happened. It has no request id to ask again with.
@@ -80,7 +113,7 @@ func (e *changeUnknownError) Error() string {
 	return fmt.Sprintf("the change may or may not have happened, look at the cluster's status: %v", e.err)
 }
 
-func (e *changeUnknownError) Unwrap() []error { return []error{lockcluster.ErrOutcomeUnknown, e.err} }
+func (e *changeUnknownError) Unwrap() error { return &unknownError{e.err} }
 
 // UnansweredError says that a client gave up on a call after several tries. It
 // matches what the last try said, and [context.DeadlineExceeded] or

@@ -53,6 +53,9 @@ func (c *Client) Extend(ctx context.Context, req lockcluster.Extend) (lockcluste
 	for last := range 2 {
 		sent := time.Now()
 		res, err := c.Do(ctx, lockcluster.RequestID{}, req)
+		if err != nil && last > 0 {
+			return res, fmt.Errorf("%w: %w", errExtendedLate, laterError{err})
+		}
 		if err != nil || res.Status != lockcluster.StatusRenewed || time.Since(sent) < min(res.Lock.TTL, c.cfg.TryTimeout) {
 			return res, err
 		}
@@ -66,7 +69,13 @@ func (c *Client) Extend(ctx context.Context, req lockcluster.Extend) (lockcluste
 			return res, err
 		}
 	}
-	return lockcluster.Result{}, fmt.Errorf("%w: the lock was extended, but may have ended since", lockcluster.ErrOutcomeUnknown)
+	return lockcluster.Result{}, errExtendedLate
+}
+
+var errExtendedLate = fmt.Errorf("%w: the lock was extended, but may have ended since", lockcluster.ErrOutcomeUnknown)
+
+func errTicketForgotten(ticket uint64) error {
+	return fmt.Errorf("%w: the cluster does not know ticket %d any more: see who holds the lock", lockcluster.ErrOutcomeUnknown, ticket)
 }
 
 // AcquireWait takes locks, all or none, and returns when it has them or never will: its result is
@@ -110,7 +119,7 @@ func (c *Client) AcquireWait(ctx context.Context, req lockcluster.AcquireBatch, 
 		case err != nil:
 			return c.giveUp(ctx, ns, ticket, &req.Locks[0].Owner, err)
 		case got.Status == lockcluster.StatusNotFound:
-			return got, fmt.Errorf("%w: the cluster does not know ticket %d any more: see who holds the lock", lockcluster.ErrOutcomeUnknown, ticket)
+			return got, errTicketForgotten(ticket)
 		case got.Status != lockcluster.StatusWaiting:
 			return got, nil
 		case progress != nil:
@@ -168,7 +177,7 @@ func (c *Client) holds(ctx context.Context, res *lockcluster.Result) (bool, erro
 	defer cancel()
 	held, _, err := c.GetLock(ctx, res.Lock.Key.Namespace, res.Lock.Key.Text())
 	if err != nil {
-		return false, fmt.Errorf("%w: the lock was granted or extended, but may have ended since: %w", lockcluster.ErrOutcomeUnknown, err)
+		return false, fmt.Errorf("%w: the lock was granted or extended, but may have ended since: %w", lockcluster.ErrOutcomeUnknown, laterError{err})
 	}
 	return held != nil && held.Token == res.Token && !held.Kind.Blocked(), nil
 }
@@ -194,7 +203,9 @@ func (c *Client) giveUp(ctx context.Context, ns string, ticket uint64, owner *lo
 	}
 	switch {
 	case err != nil:
-		return lockcluster.Result{}, fmt.Errorf("%w: %w; ticket %d could not be given up: %w", lockcluster.ErrOutcomeUnknown, cause, ticket, err)
+		return lockcluster.Result{}, fmt.Errorf("%w: %w; ticket %d could not be given up: %w", lockcluster.ErrOutcomeUnknown, laterError{cause}, ticket, laterError{err})
+	case now.Status == lockcluster.StatusNotFound:
+		return lockcluster.Result{}, errTicketForgotten(ticket)
 	case slices.ContainsFunc(now.Results, func(one lockcluster.Result) bool { return one.Status.Done() }):
 		return now, nil
 	case late && (now.Status == lockcluster.StatusWaiting || now.Status == lockcluster.StatusTimedOut):

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -507,6 +508,63 @@ func TestExtensionThatComesTooLate(t *testing.T) {
 	res, err := c.Extend(t.Context(), lockcluster.Extend{Namespace: "default", Text: req.Key.Text(), Guard: lockcluster.Guard{Owner: &req.Owner}})
 	if err != nil || res.Status != lockcluster.StatusNotFound {
 		t.Errorf("got %+v, %v", res, err)
+	}
+}
+
+// nodeWithOneLateAnswer answers one request, late, and refuses all others.
+type nodeWithOneLateAnswer struct {
+	rpc.Node
+	late  time.Duration
+	first atomic.Uint64 // the sequence of that request
+}
+
+func (n *nodeWithOneLateAnswer) Do(ctx context.Context, id lockcluster.RequestID, req lockcluster.Request) (lockcluster.Result, error) {
+	if n.first.CompareAndSwap(0, id.Sequence); n.first.Load() != id.Sequence {
+		return lockcluster.Result{}, lockcluster.ErrDenied
+	}
+	time.Sleep(n.late)
+	return n.Node.Do(ctx, id, req)
+}
+
+// A refusal of the second extension does not say that nothing was done: the first has changed the lock.
+func TestRefusalAfterALateExtension(t *testing.T) {
+	node := &nodeWithOneLateAnswer{late: time.Second}
+	s := rpctest.New(t, 1, func(_ *rpc.Config, sys *rpc.System) { node.Node, sys.Node = sys.Node, node })
+	switchOn(s, lockcluster.FeatureTimeouts)
+	req := batchOf(1, 1).Locks[0]
+	req.Owner, req.TTL = lockcluster.Owner{ID: "ci"}, node.late
+	s.Decide(lockcluster.RequestID{}, req)
+	c := rpctest.Dial(t, client.Config{Endpoints: s.Endpoints(), Timeout: time.Minute})
+	_, err := c.Extend(t.Context(), lockcluster.Extend{Namespace: "default", Text: req.Key.Text(), Guard: lockcluster.Guard{Owner: &req.Owner}})
+	if !errors.Is(err, lockcluster.ErrOutcomeUnknown) || errors.Is(err, lockcluster.ErrDenied) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// Who gives up a request that the cluster has forgotten is not told that it got nothing: it may hold the lock.
+func TestGivingUpAForgottenTicket(t *testing.T) {
+	s := rpctest.New(t, 1)
+	s.Quiet = true
+	switchOn(s, lockcluster.FeaturePriorities)
+	s.Decide(lockcluster.RequestID{}, batchOf(1, 1).Locks[0])
+	c := rpctest.Dial(t, client.Config{Endpoints: s.Endpoints()})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	_, err := c.AcquireWait(ctx, batchOf(1, 2), time.Second, func(_ *lockcluster.Lock, ticket *lockcluster.Ticket) {
+		if ticket == nil {
+			return
+		}
+		s.Decide(lockcluster.RequestID{}, lockcluster.Release{Namespace: "default", Text: rpctest.Key(1).Text()})
+		other := batchOf(1, 3)
+		other.Wait, other.Timeout = true, time.Hour
+		for range 100_001 { // more than the cluster keeps after their end
+			waits := s.Decide(lockcluster.RequestID{}, other)
+			s.Decide(lockcluster.RequestID{}, lockcluster.CancelWait{Namespace: "default", Ticket: waits.Ticket})
+		}
+		cancel()
+	})
+	if !errors.Is(err, lockcluster.ErrOutcomeUnknown) {
+		t.Errorf("got %v", err)
 	}
 }
 

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"syscall"
 	"time"
@@ -230,7 +229,7 @@ func (t *tries) unanswered(c *Client, why error) error {
 func (t *tries) final(kind callKind) error {
 	switch {
 	case kind == kindMutation && t.unknown:
-		return fmt.Errorf("%w: %w", lockcluster.ErrOutcomeUnknown, t.err)
+		return &unknownError{t.err}
 	case kind == kindChange && classify(t.err) == classUnknown:
 		return &changeUnknownError{t.err}
 	case classify(t.err) == classUnknown:

@@ -33,6 +33,8 @@ type System struct {
 
 	// MemberEntries is how many entries the log has after those of the state: they have changed the members.
 	MemberEntries atomic.Uint64
+	// Blocked is how many requests [System.Block] has made wait.
+	Blocked atomic.Int64
 
 	store *state.Mem
 
@@ -180,6 +182,7 @@ func (n *Node) Do(ctx context.Context, id lockcluster.RequestID, req lockcluster
 	blocked := n.sys.blocked
 	n.sys.mu.Unlock()
 	if blocked != nil {
+		n.sys.Blocked.Add(1)
 		select {
 		case <-blocked:
 		case <-ctx.Done():
