@@ -175,7 +175,8 @@ func (s *Server) waitSent(ctx context.Context, a *largeAnswer) {
 	tick := time.NewTicker(unreadTick)
 	defer tick.Stop()
 	cancelled := ctx.Done()
-	for sent, since := a.conn.sent.Load(), time.Now(); ; {
+	var stall backpressure.Stall
+	for stall.Check(time.Now(), a.conn.sent.Load()) <= s.cfg.Budget.StallLimit(s.cfg.StallLimit) {
 		select {
 		case <-a.sent:
 			return
@@ -190,17 +191,12 @@ func (s *Server) waitSent(ctx context.Context, a *largeAnswer) {
 		if cancelled == nil && a.conn.writes.Load()%2 == 0 {
 			return
 		}
-		if now := a.conn.sent.Load(); now != sent {
-			sent, since = now, time.Now()
-		} else if time.Since(since) > s.cfg.Budget.StallLimit(s.cfg.StallLimit) {
-			if a.conn.end() {
-				s.metrics.stalled.Inc()
-				s.log.Info("client disconnected: it did not read its answer", "addr", a.conn.RemoteAddr().String())
-			}
-			_ = a.conn.Close() // nobody reads it
-			return
-		}
 	}
+	if a.conn.end() {
+		s.metrics.stalled.Inc()
+		s.log.Info("client disconnected: it did not read its answer", "addr", a.conn.RemoteAddr().String())
+	}
+	_ = a.conn.Close() // nobody reads it
 }
 
 // clientConn is a connection of the gRPC listener.

@@ -19,6 +19,8 @@ const (
 	StallLimit = 15 * time.Second
 	// crowdedLimit is the same while other clients wait for that memory.
 	crowdedLimit = time.Second
+	// checkGapMax is how much of the time between two checks counts as a stall.
+	checkGapMax = crowdedLimit / 2
 )
 
 // Budget is the memory for large commands and answers of all clients. Requests
@@ -84,15 +86,33 @@ func (b *Budget) StallLimit(limit time.Duration) time.Duration {
 	return limit
 }
 
+// Stall measures for how long a count of steps has not changed. It is to be checked
+// several times a second. A longer gap means that the server did not run (a paused
+// process or machine), so that no client could go on; it counts as half a second.
+// It is for one goroutine at a time.
+type Stall struct {
+	steps   uint64
+	checked time.Time
+	length  time.Duration
+}
+
+// Check notes the count at now, and returns the length of the stall.
+func (s *Stall) Check(now time.Time, steps uint64) time.Duration {
+	if steps != s.steps || s.checked.IsZero() {
+		s.steps, s.length = steps, 0
+	} else {
+		s.length += min(now.Sub(s.checked), checkGapMax)
+	}
+	s.checked = now
+	return s.length
+}
+
 // Progress shows whether a client goes on: the connection's goroutine calls
 // Begin before it waits for the client and End after it, for each piece of an
 // answer or a command. It asks no clock; whoever calls Stalled now and then has one.
 type Progress struct {
 	steps atomic.Uint64 // odd while the connection waits
-
-	// For the caller of Stalled alone.
-	seen  uint64
-	since time.Time
+	stall Stall         // for the caller of Stalled alone
 }
 
 // Begin notes that the connection waits for its client.
@@ -105,8 +125,8 @@ func (p *Progress) End() { p.steps.Add(1) }
 // far as the calls of Stalled show. One goroutine at a time may call it.
 func (p *Progress) Stalled(now time.Time) time.Duration {
 	steps := p.steps.Load()
-	if steps != p.seen || steps%2 == 0 {
-		p.seen, p.since = steps, now
+	if steps%2 == 0 {
+		return 0
 	}
-	return now.Sub(p.since)
+	return p.stall.Check(now, steps)
 }
