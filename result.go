@@ -25,7 +25,7 @@ const (
 	StatusExpired      Status = 13 // the lease or TTL has ended
 	StatusIgnored      Status = 14 // an expiry that was overtaken
 	StatusInvalid      Status = 15 // the request cannot be understood; Text says why
-	StatusForgotten    Status = 16 // the client had acknowledged this request id before
+	StatusForgotten    Status = 16 // the client had acknowledged this request id: it may have been applied then
 	StatusNotActive    Status = 17 // not decided now: by another system, or later; nothing changed
 	StatusResolved     Status = 18 // a [Resolve] says what the request is about; clients never see it
 	StatusWaiting      Status = 19 // the request has a place in a queue; Ticket names it

@@ -93,8 +93,9 @@ func (c *Client) Close() error { return c.pool.close() }
 // [lockcluster.ErrNoLeader] mean that nothing was proposed, as does [lockcluster.ErrClosed]
 // by itself. An [OutcomeUnknownError] means that it may or may not be applied,
 // and carries the id to ask again with, which may fail in the same way; the client
-// keeps that id good for a minute. Ending ctx takes nothing back that was sent; with a
-// ctx that has ended already nothing is sent.
+// keeps that id good for a minute, or until 10,000 requests have followed. After that the result
+// may be [lockcluster.StatusForgotten], which leaves open what was done. Ending ctx takes
+// nothing back that was sent; with a ctx that has ended already nothing is sent.
 func (c *Client) Do(ctx context.Context, id lockcluster.RequestID, req lockcluster.Request) (lockcluster.Result, error) {
 	if err := command.Validate(req); err != nil {
 		return lockcluster.Result{}, err

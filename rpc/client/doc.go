@@ -6,9 +6,11 @@
 //	result, err := c.Do(ctx, lockcluster.RequestID{}, lockcluster.Acquire{Key: key, Owner: owner})
 //
 // A [Client] knows several endpoints, follows the leader, and sends a request again
-// under the same id until it is answered, so that it takes effect once. Results and
-// errors are the same as those of a node's own Do.
+// under the same id until it is answered, so that it takes effect once. Results are
+// the same as those of a node's own Do.
 //
 // A business refusal ("held by another pull request") is a result. An error means that
-// nothing was decided, or that the outcome is unknown, and says which.
+// nothing was decided, or that the outcome is unknown, and says which: ask errors.Is for
+// [lockcluster.ErrOutcomeUnknown] first. If such an error is an [OutcomeUnknownError],
+// it has an id to ask again with; else look at the lock.
 package client

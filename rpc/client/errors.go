@@ -90,8 +90,8 @@ func (e *unknownError) Unwrap() []error {
 
 // OutcomeUnknownError says that a client gave up on a mutation that may or may
 // not have been applied. It matches [lockcluster.ErrOutcomeUnknown]; calling
-// [Client.Do] again with ID and the same request finds out. It matches no refusal
-// of a node, and [lockcluster.ErrClosed] only if the client was closed.
+// [Client.Do] again with ID and the same request finds out. It matches no error
+// that means that nothing was done, but for [lockcluster.ErrClosed] of a closed client.
 type OutcomeUnknownError struct {
 	ID  lockcluster.RequestID
 	Err error // what the last try said

@@ -53,7 +53,7 @@ func (c *Client) Extend(ctx context.Context, req lockcluster.Extend) (lockcluste
 	for last := range 2 {
 		sent := time.Now()
 		res, err := c.Do(ctx, lockcluster.RequestID{}, req)
-		if err != nil && last > 0 {
+		if err != nil && last > 0 && !errors.Is(err, lockcluster.ErrOutcomeUnknown) {
 			return res, fmt.Errorf("%w: %w", errExtendedLate, laterError{err})
 		}
 		if err != nil || res.Status != lockcluster.StatusRenewed || time.Since(sent) < min(res.Lock.TTL, c.cfg.TryTimeout) {
@@ -136,7 +136,7 @@ func (c *Client) doAndFindOut(ctx context.Context, req lockcluster.Request) (loc
 	if errors.As(err, &unknown) {
 		ctx, cancel := afterwards(ctx)
 		defer cancel()
-		if later, lerr := c.Do(ctx, unknown.ID, req); lerr == nil {
+		if later, lerr := c.Do(ctx, unknown.ID, req); lerr == nil && later.Status != lockcluster.StatusForgotten {
 			res, err = later, nil
 		}
 	}

@@ -568,6 +568,48 @@ func TestGivingUpAForgottenTicket(t *testing.T) {
 	}
 }
 
+// nodeWithLostAnswers decides requests, and says of a granted lock that the outcome is unknown.
+type nodeWithLostAnswers struct{ rpc.Node }
+
+func (n nodeWithLostAnswers) Do(ctx context.Context, id lockcluster.RequestID, req lockcluster.Request) (lockcluster.Result, error) {
+	res, err := n.Node.Do(ctx, id, req)
+	if res.Status == lockcluster.StatusGranted {
+		return lockcluster.Result{}, lockcluster.ErrOutcomeUnknown
+	}
+	return res, err
+}
+
+// A busy client lets the cluster forget an answer early. Its caller then gets no result that
+// looks like a refusal: it holds the lock.
+func TestAcquireWhoseAnswerIsForgotten(t *testing.T) {
+	s := rpctest.New(t, 1, func(_ *rpc.Config, sys *rpc.System) { sys.Node = nodeWithLostAnswers{sys.Node} })
+	c := rpctest.Dial(t, client.Config{Endpoints: s.Endpoints(), Timeout: 10 * time.Minute})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	failed := make(chan error, 1)
+	go func() {
+		_, err := c.Acquire(ctx, batchOf(1, 1).Locks[0])
+		failed <- err
+	}()
+	testutil.WaitFor(t, 20*time.Second, func() bool { return s.Count(lockcluster.RequestID{ClientID: c.ID(), Sequence: 1}) > 0 })
+	others := func(n int) {
+		for range n {
+			if _, err := c.Do(t.Context(), lockcluster.RequestID{}, batchOf(1, 2).Locks[0]); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	others(10_001) // more than a client keeps an id for
+	cancel()
+	testutil.WaitFor(t, 20*time.Second, func() bool {
+		others(1) // acknowledges it
+		return len(failed) > 0
+	})
+	if err := <-failed; !errors.Is(err, lockcluster.ErrOutcomeUnknown) {
+		t.Errorf("got %v", err)
+	}
+}
+
 // After a late answer to an extension the lease is extended once more, also when the caller has named the lock's revision:
 // most of the first extension may be over.
 func TestLateAnswerToAnExtension(t *testing.T) {
