@@ -2,7 +2,6 @@ package storage
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -166,14 +165,6 @@ func (r *offlineReader) read() error {
 	return err
 }
 
-// snapshotAt is a snapshot on the disk.
-type snapshotAt struct {
-	ID            string
-	Index         uint64
-	Term          uint64
-	Configuration raft.Configuration
-}
-
 // snapshot restores the newest sound snapshot, as raft does at its start.
 func (r *offlineReader) snapshot() error {
 	all, err := r.snapshots()
@@ -195,36 +186,31 @@ func (r *offlineReader) snapshot() error {
 
 // snapshots returns the complete snapshots, the newest first. Raft's own store
 // would write into the directory to see whether it can.
-func (r *offlineReader) snapshots() ([]snapshotAt, error) {
+func (r *offlineReader) snapshots() ([]*raft.SnapshotMeta, error) {
 	dir := filepath.Join(r.raftPath, snapDir)
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	var all []snapshotAt
+	var all []*raft.SnapshotMeta
 	for _, e := range entries {
 		if !e.IsDir() || strings.HasSuffix(e.Name(), tmpSuffix) {
 			continue
 		}
-		b, err := os.ReadFile(filepath.Join(dir, e.Name(), "meta.json"))
-		var at snapshotAt
-		if err == nil {
-			err = json.Unmarshal(b, &at)
-		}
+		at, err := readMeta(filepath.Join(dir, e.Name()))
 		if err != nil {
 			r.info.warn("the snapshot %s cannot be used: %v", e.Name(), err)
 			continue
 		}
-		at.ID = e.Name()
 		all = append(all, at)
 	}
-	slices.SortFunc(all, func(a, b snapshotAt) int {
+	slices.SortFunc(all, func(a, b *raft.SnapshotMeta) int {
 		return -cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index), cmp.Compare(a.ID, b.ID))
 	})
 	return all, nil
 }
 
-func (r *offlineReader) restoreAt(at snapshotAt) error {
+func (r *offlineReader) restoreAt(at *raft.SnapshotMeta) error {
 	f, err := os.Open(filepath.Join(r.raftPath, snapDir, at.ID, snapStateFile))
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
@@ -162,5 +163,71 @@ func TestSnapshotWithoutItsStateIsRemoved(t *testing.T) {
 	}
 	if names := snapshotNames(t, dir); len(names) != snapshotsKept {
 		t.Errorf("snapshots %v, want %d", names, snapshotsKept)
+	}
+}
+
+// Whatever bit of a snapshot's description changes, no other index, term, size or members are
+// believed, by a node or by the offline reader: the snapshot before it is used.
+func TestDamagedSnapshotMetaIsNotBelieved(t *testing.T) {
+	dir := t.TempDir()
+	s := openSnapshotFiles(t, dir)
+	_, trans := raft.NewInmemTransport("")
+	members := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1:1"}, {ID: "n2", Address: "n2:1", Suffrage: raft.Nonvoter}}}
+	for _, index := range []uint64{80, 105} {
+		sink, err := s.Create(raft.SnapshotVersionMax, index, 2, members, 1, trans)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := sink.Write([]byte("state")); err != nil {
+			t.Fatal(err)
+		}
+		if err := sink.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	listed := func(all []*raft.SnapshotMeta, err error) []*raft.SnapshotMeta {
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, meta := range all {
+			meta.Peers = nil //nolint:staticcheck // raft reads it only in older versions of snapshots
+		}
+		return all
+	}
+	want := listed(s.List())
+	if len(want) != 2 {
+		t.Fatalf("%d snapshots, want 2", len(want))
+	}
+	name := filepath.Join(dir, snapDir, want[0].ID, snapMetaFile)
+	sound, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	isTrue := func(got []*raft.SnapshotMeta) bool {
+		return reflect.DeepEqual(got, want) || reflect.DeepEqual(got, want[1:])
+	}
+	believed := 0
+	for bit := range 8 * len(sound) {
+		damaged := bytes.Clone(sound)
+		damaged[bit/8] ^= 1 << (bit % 8)
+		if err := os.WriteFile(name, damaged, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if !isTrue(listed((&offlineReader{raftPath: dir, info: &OfflineInfo{}}).snapshots())) || !isTrue(listed(openSnapshotFiles(t, dir).List())) {
+			believed++
+		}
+	}
+	if believed > 0 {
+		t.Errorf("%d of %d changed bits were believed", believed, 8*len(sound))
+	}
+
+	if err := os.WriteFile(name, sound, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(filepath.Join(filepath.Dir(name), snapSumFile)); err != nil {
+		t.Fatal(err)
+	}
+	if got := listed(openSnapshotFiles(t, dir).List()); !reflect.DeepEqual(got, want) {
+		t.Error("a snapshot of a version that wrote no checksum is not used")
 	}
 }

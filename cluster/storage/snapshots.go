@@ -297,7 +297,8 @@ type fileSnapshots struct {
 	open map[string]int
 }
 
-// openFileSnapshots opens the snapshots in dir and removes unfinished ones.
+// openFileSnapshots opens the snapshots in dir. It removes unfinished ones, and hides those
+// with a damaged description from raft, which would sort and delete by it.
 func openFileSnapshots(dir string, l hclog.Logger) (*fileSnapshots, error) {
 	inner, err := raft.NewFileSnapshotStoreWithLogger(dir, snapshotsKept+1, l)
 	if err != nil {
@@ -309,9 +310,16 @@ func openFileSnapshots(dir string, l hclog.Logger) (*fileSnapshots, error) {
 		return nil, err
 	}
 	for _, e := range entries {
-		if strings.HasSuffix(e.Name(), tmpSuffix) {
-			if err := os.RemoveAll(filepath.Join(s.dir, e.Name())); err != nil {
+		path := filepath.Join(s.dir, e.Name())
+		if strings.HasSuffix(path, tmpSuffix) {
+			if err := os.RemoveAll(path); err != nil {
 				return nil, fmt.Errorf("remove an unfinished snapshot: %w", err)
+			}
+		} else if _, err := readMeta(path); errors.Is(err, errDamaged) {
+			l.Error("a damaged snapshot is not used; check the disk, and remove the snapshot when the node serves again", "path", path, "error", err)
+			meta := filepath.Join(path, snapMetaFile)
+			if err := os.Rename(meta, meta+damagedSuffix); err != nil {
+				return nil, fmt.Errorf("set a damaged snapshot aside: %w", err)
 			}
 		}
 	}
@@ -343,11 +351,17 @@ func (s *fileSnapshots) Create(version raft.SnapshotVersion, index, term uint64,
 		done()
 		return nil, errors.Join(fmt.Errorf("open the snapshot's file: %w", err), sink.Cancel())
 	}
-	return &fileSink{SnapshotSink: sink, store: s, file: file, done: done}, nil
+	meta := raft.SnapshotMeta{
+		Version: version, ID: sink.ID(), Index: index, Term: term, Configuration: configuration, ConfigurationIndex: configurationIndex,
+	}
+	return &fileSink{SnapshotSink: sink, store: s, meta: meta, file: file, done: done}, nil
 }
 
 // Open implements [raft.SnapshotStore].
 func (s *fileSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if _, err := readMeta(filepath.Join(s.dir, id)); err != nil {
+		return nil, nil, err
+	}
 	s.count(id, 1)
 	meta, r, err := s.SnapshotStore.Open(id)
 	if err != nil {
@@ -393,6 +407,7 @@ func (s *fileSnapshots) sizeOfNext() uint64 {
 type fileSink struct {
 	raft.SnapshotSink
 	store    *fileSnapshots
+	meta     raft.SnapshotMeta // as raft will write it
 	file     *os.File
 	unsynced int
 	over     bool   // closed or cancelled
@@ -403,6 +418,7 @@ func (s *fileSink) Write(p []byte) (written int, err error) {
 	for len(p) > 0 {
 		n, err := s.SnapshotSink.Write(p[:min(len(p), syncEvery-s.unsynced)])
 		written += n
+		s.meta.Size += int64(n)
 		if err != nil {
 			return written, err
 		}
@@ -421,6 +437,9 @@ func (s *fileSink) Write(p []byte) (written int, err error) {
 func (s *fileSink) Close() error {
 	if s.over {
 		return nil
+	}
+	if err := writeMetaSum(filepath.Join(s.store.dir, s.ID()+tmpSuffix), &s.meta); err != nil {
+		return errors.Join(fmt.Errorf("write the snapshot's checksum: %w", err), s.Cancel())
 	}
 	if err := s.end(s.SnapshotSink.Close); err != nil {
 		return err
