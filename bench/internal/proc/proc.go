@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -152,17 +154,30 @@ func StopAll(ps []*Process, grace time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// FreeAddrs returns n loopback addresses that nobody listens on.
+// Ports are taken from below Linux's ephemeral range, so that no outgoing connection takes
+// one before its child listens on it, and from below those of the main module's tests.
+const (
+	portFirst = 10000
+	portCount = 10000
+)
+
+var (
+	portOffset = rand.Int64N(portCount) // keeps processes apart
+	portsTried atomic.Int64
+)
+
+// FreeAddrs returns n loopback addresses that nobody listens on. It is safe for concurrent use.
 func FreeAddrs(n int) ([]string, error) {
-	addrs := make([]string, n)
-	for i := range addrs {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
+	addrs := make([]string, 0, n)
+	for tries := 1; len(addrs) < n; tries++ {
+		addr := fmt.Sprintf("127.0.0.1:%d", portFirst+(portOffset+portsTried.Add(1))%portCount)
+		l, err := net.Listen("tcp", addr)
+		if err == nil {
+			_ = l.Close() // it was only a test
+			addrs = append(addrs, addr)
+		} else if tries >= portCount {
 			return nil, fmt.Errorf("find a free port: %w", err)
 		}
-		// Closed only when all are found, so that no port comes twice.
-		defer l.Close()
-		addrs[i] = l.Addr().String()
 	}
 	return addrs, nil
 }

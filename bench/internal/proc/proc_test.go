@@ -1,6 +1,7 @@
 package proc_test
 
 import (
+	"net/netip"
 	"strings"
 	"syscall"
 	"testing"
@@ -62,7 +63,7 @@ func TestErrTellsWhyAChildEnded(t *testing.T) {
 	}
 }
 
-// The addresses found are all different.
+// The addresses found are all different, and none is one that the kernel gives to an outgoing connection.
 func TestFreeAddrsAreDistinct(t *testing.T) {
 	addrs, err := proc.FreeAddrs(50)
 	if err != nil {
@@ -74,5 +75,8 @@ func TestFreeAddrsAreDistinct(t *testing.T) {
 			t.Errorf("%s twice", a)
 		}
 		seen[a] = true
+		if netip.MustParseAddrPort(a).Port() >= 32768 {
+			t.Errorf("%s is an ephemeral port", a)
+		}
 	}
 }
