@@ -27,7 +27,7 @@ import (
 func TestMemoryOfAnswersIsGivenBack(t *testing.T) {
 	random := testutil.Rand(t)
 	budget := backpressure.NewBudget(1 << 30)
-	s := rpctest.New(t, 1, func(c *rpc.Config, _ *rpc.System) { c.Budget = budget })
+	s := rpctest.New(t, 1, func(c *rpc.Config, _ *rpc.System) { c.Budget, c.StallLimit = budget, 3*time.Second })
 	// What is not JSON is not given to clients.
 	document := slices.Concat([]byte(`"`), bytes.Repeat([]byte("x"), 1<<20), []byte(`"`))
 	s.Decide(lockcluster.RequestID{}, lockcluster.PutDocument{Namespace: "default", Key: "document", Value: document})
@@ -98,7 +98,7 @@ func TestMemoryOfAnswersIsGivenBack(t *testing.T) {
 	}
 	testutil.WaitFor(t, 20*time.Second, func() bool { return budget.Used() >= 20<<20 }) // the unread ones are counted
 	calls.Wait()
-	testutil.WaitFor(t, 4*backpressure.StallLimit, func() bool { return budget.Used() == 0 })
+	testutil.WaitFor(t, 20*time.Second, func() bool { return budget.Used() == 0 })
 	if _, err := pb.NewLockServiceClient(healthy).GetDocument(t.Context(), ask); err != nil {
 		t.Errorf("get a document afterwards: %v", err)
 	}
