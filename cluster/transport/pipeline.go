@@ -31,6 +31,7 @@ type pipeline struct {
 	transport *Transport
 	id        raft.ServerID
 	ready     chan raft.AppendFuture
+	offered   chan *raft.AppendEntriesRequest // to be sent early
 	wg        sync.WaitGroup
 
 	sendMu sync.Mutex // one sends at a time; before mu
@@ -69,10 +70,11 @@ func (f *askedFuture) Response() *raft.AppendEntriesResponse { return f.resp }
 
 func newPipeline(inner raft.AppendPipeline, t *Transport, id raft.ServerID) *pipeline {
 	p := &pipeline{
-		AppendPipeline: inner, transport: t, id: id, ready: make(chan raft.AppendFuture, 1),
+		AppendPipeline: inner, transport: t, id: id, ready: make(chan raft.AppendFuture, 1), offered: make(chan *raft.AppendEntriesRequest, 1),
 		owed: map[*raft.AppendEntriesRequest]*early{}, asked: make(chan struct{}, 1), closed: make(chan struct{}),
 	}
 	p.wg.Go(p.run)
+	p.wg.Go(p.sendOffered)
 	return p
 }
 
@@ -199,12 +201,26 @@ func (p *pipeline) sendEarly(args *raft.AppendEntriesRequest) {
 	if !p.isNextLocked(args) {
 		return
 	}
-	p.wg.Go(func() {
-		if p.sendMu.TryLock() {
-			defer p.sendMu.Unlock()
-			p.send(args)
+	select {
+	case p.offered <- args:
+	default: // raft sends it
+	}
+}
+
+// sendOffered sends the early requests until Close. Raft's encoder needs a deep stack: a new
+// goroutine for each request would have to grow one while the client waits.
+func (p *pipeline) sendOffered() {
+	for {
+		select {
+		case args := <-p.offered:
+			if p.sendMu.TryLock() {
+				p.send(args)
+				p.sendMu.Unlock()
+			}
+		case <-p.closed:
+			return
 		}
-	})
+	}
 }
 
 // isNextLocked reports whether raft, in its term, has sent all before that entry, and
