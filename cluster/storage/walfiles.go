@@ -134,7 +134,10 @@ func (w *walFiles) useSpare(path string, size uint64) (used, making bool, err er
 		return false, false, fmt.Errorf("create %s: %w", path, fs.ErrExist)
 	}
 	w.ready = 0
-	if err := os.Rename(w.spare, path); err != nil {
+	switch err := os.Rename(w.spare, path); {
+	case errors.Is(err, fs.ErrNotExist): // somebody has removed it
+		return false, false, nil
+	case err != nil:
 		return false, false, fmt.Errorf("use the spare segment: %w", err)
 	}
 	return true, false, nil

@@ -216,3 +216,20 @@ func TestSegmentsAreDeletedInTheBackground(t *testing.T) {
 	}
 	closeTestWAL(t, log, files)
 }
+
+// The spare holds nothing, and who is short of space may well remove it: the log goes on.
+func TestLogGoesOnWithoutItsSpare(t *testing.T) {
+	log, files := openTestWAL(t, t.TempDir())
+	defer closeTestWAL(t, log, files)
+	testutil.WaitFor(t, time.Minute, func() bool { return hasSpare(files, walSegmentSize) })
+	if err := os.Remove(files.spare); err != nil {
+		t.Fatal(err)
+	}
+	const entries = walSegmentSize/(256<<10) + 4
+	for i := uint64(1); i <= entries; i++ {
+		if err := log.StoreLog(walEntry(i)); err != nil {
+			t.Fatalf("entry %d: %v", i, err)
+		}
+	}
+	checkWAL(t, log, entries)
+}
