@@ -12,7 +12,7 @@ import (
 	"github.com/runatlantis/atlantis/server/core/redis"
 )
 
-// raceKeys is how many keys the largest race has; the others have a tenth.
+// raceKeys is how many keys the largest race has; the others have a tenth, but see [losersMin].
 func raceKeys(t *testing.T) int { return setting(t, "LOCKCLUSTER_RACE_KEYS", 2000) }
 
 // setting returns the number in an environment variable that sets the size of a test.
@@ -33,6 +33,11 @@ func setting(t *testing.T, env string, standard int) int {
 // time. It is below the ten connections for each processor that go-redis has:
 // contenders that wait for a connection do not race.
 const inFlight = 8
+
+// losersMin is of how many losers of the apply lock the share that is told is taken at least.
+// Each round has one, and is lost to a stall longer than the reservation of a command lock. Of 200
+// rounds, three such stalls would be more than 1 %.
+const losersMin = 2000
 
 // tally is what came of one kind of race.
 type tally struct {
@@ -140,7 +145,7 @@ func TestRaceTryLock(t *testing.T) {
 	tg := startCluster(t)
 	t.Run("2 contenders", func(t *testing.T) { raceTryLock(t, tg, raceKeys(t), 2).mustBeSafe(t) })
 	t.Run("8 contenders", func(t *testing.T) { raceTryLock(t, tg, raceKeys(t)/10, 8).mustBeSafe(t) })
-	t.Run("LockCommand", func(t *testing.T) { raceLockCommand(t, tg, raceKeys(t)/10).mustBeSafe(t) })
+	t.Run("LockCommand", func(t *testing.T) { raceLockCommand(t, tg, max(raceKeys(t)/10, losersMin)).mustBeSafe(t) })
 	t.Run("stale unlock", func(t *testing.T) { raceUnlock(t, tg, raceKeys(t)/10).mustBeSafe(t) })
 }
 
