@@ -213,6 +213,26 @@ func TestFollowerReadIsPrompt(t *testing.T) {
 	})
 }
 
+// A read on the leader does not wait for raft's next heartbeat, whichever follower has just been cut off.
+func TestReadIsPromptWithoutTheFastestFollower(t *testing.T) {
+	inBubble(t, clustertest.Options{}, func(t *testing.T, c *clustertest.Cluster) {
+		leader, followers, req := c.Leader(), c.Followers(), acquire("acme/app", 1)
+		mustDo(t, c, leader, req)
+		for i := range 20 {
+			time.Sleep(2 * time.Second) // both followers answer again
+			c.Network.Cut(leader, followers[i%2])
+			start := time.Now()
+			if mustHolder(t, c, leader, req) == nil {
+				t.Fatal("stale read")
+			}
+			if d := time.Since(start); d > 5*time.Millisecond {
+				t.Errorf("without %s the read took %s", followers[i%2], d)
+			}
+			c.Network.Heal()
+		}
+	})
+}
+
 // Readers that come together share the question to the other nodes.
 func TestReadsAreShared(t *testing.T) {
 	inBubble(t, clustertest.Options{}, func(t *testing.T, c *clustertest.Cluster) {

@@ -43,6 +43,7 @@ type Node struct {
 	batcher       *batcher
 	forwarder     *forwarder
 	leaderReads   *rounds.Group[uint64] // their answers are read indexes
+	pings         chan ping             // to [Node.sendPings]
 	keepAlives    *rounds.Group[uint64] // the same for keep-alives, which are in no hurry
 	notFounding   atomic.Value          // a string: why this new node founds no cluster yet
 	caughtUp      atomic.Bool           // see catchUp
@@ -180,6 +181,7 @@ func (n *Node) buildParts(o options, hasState bool) {
 	n.batcher = newBatcher(func(data []byte) raft.ApplyFuture { return n.raft.Apply(data, 0) }, n.Level, n.machine, n.halter, n.metrics, n.cfg.ElectionTimeout)
 	n.forwarder = newForwarder(n.peers, n.lead, n.metrics, n.cfg.RequestTimeout)
 	readTimeout := 2 * n.cfg.ElectionTimeout
+	n.pings = make(chan ping)
 	n.leaderReads = rounds.New(n.ctx, readTimeout, n.confirmLeader)
 	n.keepAlives = rounds.New(n.ctx, readTimeout, n.confirmLeaderSoon)
 	n.followerReads = rounds.New(n.ctx, 2*readTimeout, n.askLeader)
@@ -252,6 +254,9 @@ func (n *Node) raftStopped() {
 }
 
 func (n *Node) startParts() {
+	for range pingsMax {
+		n.wg.Go(n.sendPings)
+	}
 	n.wg.Go(func() { n.batcher.run(n.ctx) })
 	n.wg.Go(func() { n.forwarder.run(n.ctx) })
 	n.wg.Go(n.leadDuties)

@@ -142,7 +142,7 @@ func (n *Node) confirmLeader(ctx context.Context) (uint64, error) {
 	if need > 0 {
 		w := n.trans.Confirm(term, voters, need)
 		defer n.trans.Drop(w)
-		n.raft.VerifyLeader() // makes raft send heartbeats now; its result is not used, see transport/acks.go
+		defer n.askVoters(term, voters, need)()
 		select {
 		case <-w.Done():
 		case <-leader.Ctx.Done():
@@ -155,6 +155,52 @@ func (n *Node) confirmLeader(ctx context.Context) (uint64, error) {
 		return 0, n.lead.notLeader()
 	}
 	return index, nil
+}
+
+const (
+	// hedgeAfter is how long a round waits for the fastest voters before it asks all.
+	hedgeAfter = 2 * time.Millisecond
+	// pingsMax is how many heartbeats of rounds may be under way beside raft's own.
+	pingsMax = 4
+)
+
+// ping is a heartbeat that the leader of term is to send.
+type ping struct {
+	to   raft.Server
+	term uint64
+}
+
+// askVoters has heartbeats sent for a round, until stop is called: to as many voters as the
+// round needs, and to all if that takes long (a hedged request; Dean and Barroso, "The Tail at
+// Scale", 2013). Which answers count does not depend on it, see transport/acks.go.
+func (n *Node) askVoters(term uint64, voters []raft.Server, need int) (stop func()) {
+	askAll := func() { n.raft.VerifyLeader() } // makes raft send heartbeats now; its result is not used
+	for _, v := range n.trans.TakeFastest(term, voters, need, hedgeAfter) {
+		select {
+		case n.pings <- ping{v, term}:
+			need--
+		default:
+		}
+	}
+	if need > 0 {
+		askAll()
+		return func() {}
+	}
+	hedge := time.AfterFunc(hedgeAfter, askAll)
+	return func() { hedge.Stop() }
+}
+
+// sendPings sends one ping after the other until the node closes. A new goroutine for each would
+// have to grow its stack for raft's encoder while the readers wait.
+func (n *Node) sendPings() {
+	for {
+		select {
+		case p := <-n.pings:
+			_ = n.trans.Ping(p.to, p.term) // the transport notes the answer
+		case <-n.ctx.Done():
+			return
+		}
+	}
 }
 
 // awaitReady waits until this node, as the leader of term, has applied an entry
@@ -178,7 +224,7 @@ func (n *Node) awaitReady(ctx context.Context, term uint64) (leaderInfo, error) 
 
 // quorumBesideMe returns the other voters and how many of them make a majority
 // together with this node.
-func (n *Node) quorumBesideMe() (others []raft.ServerID, need int) {
+func (n *Node) quorumBesideMe() (others []raft.Server, need int) {
 	voters, me := 0, 0
 	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
 		if s.Suffrage != raft.Voter {
@@ -188,7 +234,7 @@ func (n *Node) quorumBesideMe() (others []raft.ServerID, need int) {
 		if s.ID == raft.ServerID(n.cfg.NodeID) {
 			me = 1
 		} else {
-			others = append(others, s.ID)
+			others = append(others, s)
 		}
 	}
 	return others, voters/2 + 1 - me

@@ -1,6 +1,8 @@
 package transport
 
 import (
+	"cmp"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,6 +27,8 @@ type ack struct {
 	term  uint64
 	stamp uint64
 	at    time.Time
+	took  time.Duration // from the call to its answer
+	taken bool          // by [acks.TakeFastest], since that answer
 }
 
 // Confirmation waits for voters that confirm a leader, asked after it was made.
@@ -47,12 +51,12 @@ func (a *acks) next() uint64 {
 	return a.stamp
 }
 
-// confirm notes that id accepted a call of the leader of term with that stamp.
-func (a *acks) confirm(id raft.ServerID, term, stamp uint64) {
+// confirm notes that id accepted a call of the leader of term with that stamp, sent at that time.
+func (a *acks) confirm(id raft.ServerID, term, stamp uint64, sent time.Time) {
 	now := time.Now()
 	a.ackMu.Lock()
 	defer a.ackMu.Unlock()
-	a.last[id] = ack{term: term, stamp: stamp, at: now}
+	a.last[id] = ack{term: term, stamp: stamp, at: now, took: now.Sub(sent)}
 	for i := 0; i < len(a.waits); i++ {
 		w := a.waits[i]
 		confirmed, isVoter := w.voters[id]
@@ -71,10 +75,10 @@ func (a *acks) confirm(id raft.ServerID, term, stamp uint64) {
 
 // Confirm begins to wait for need of the voters to confirm the leader of term.
 // [Transport.Drop] must follow.
-func (a *acks) Confirm(term uint64, voters []raft.ServerID, need int) *Confirmation {
+func (a *acks) Confirm(term uint64, voters []raft.Server, need int) *Confirmation {
 	w := &Confirmation{term: term, voters: make(map[raft.ServerID]bool, len(voters)), need: need, done: make(chan struct{})}
 	for _, v := range voters {
-		w.voters[v] = false
+		w.voters[v.ID] = false
 	}
 	a.ackMu.Lock()
 	defer a.ackMu.Unlock()
@@ -82,6 +86,28 @@ func (a *acks) Confirm(term uint64, voters []raft.ServerID, need int) *Confirmat
 	w.stamp = a.stamp
 	a.waits = append(a.waits, w)
 	return w
+}
+
+// TakeFastest returns the need voters whose last confirmation of the leader of term came soonest,
+// or none unless so many came within limit. The caller is to call them. One that was returned is
+// not returned again before it has answered, so calls to a silent node do not pile up.
+func (a *acks) TakeFastest(term uint64, voters []raft.Server, need int, limit time.Duration) []raft.Server {
+	a.ackMu.Lock()
+	defer a.ackMu.Unlock()
+	fast := slices.DeleteFunc(slices.Clone(voters), func(v raft.Server) bool {
+		last := a.last[v.ID]
+		return last.term != term || last.taken || last.took >= limit
+	})
+	if len(fast) < need {
+		return nil
+	}
+	slices.SortFunc(fast, func(v, w raft.Server) int { return cmp.Compare(a.last[v.ID].took, a.last[w.ID].took) })
+	for _, v := range fast[:need] {
+		last := a.last[v.ID]
+		last.taken = true
+		a.last[v.ID] = last
+	}
+	return fast[:need]
 }
 
 // Drop ends a confirmation, whether it has come or not.

@@ -4,6 +4,8 @@ import (
 	"log/slog"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -17,35 +19,71 @@ func isDone(c chan struct{}) bool {
 	}
 }
 
+func servers(ids ...raft.ServerID) (out []raft.Server) {
+	for _, id := range ids {
+		out = append(out, raft.Server{ID: id})
+	}
+	return out
+}
+
 // Only voters that were asked after the question count, in the same term, and
 // each once: an answer that was on its way says nothing, and neither does a
 // non-voter's.
 func TestAcksCountOnlyFreshVoters(t *testing.T) {
 	a := &acks{last: map[raft.ServerID]ack{}}
 	early := a.next()
-	w := a.Confirm(5, []raft.ServerID{"n2", "n3", "n4", "n5"}, 2)
-	a.confirm("n2", 5, early)    // sent before the question
-	a.confirm("n3", 4, a.next()) // of another term
-	a.confirm("n9", 5, a.next()) // no voter
-	a.confirm("n4", 5, a.next())
-	a.confirm("n4", 5, a.next()) // again
+	w := a.Confirm(5, servers("n2", "n3", "n4", "n5"), 2)
+	a.confirm("n2", 5, early, time.Now())    // sent before the question
+	a.confirm("n3", 4, a.next(), time.Now()) // of another term
+	a.confirm("n9", 5, a.next(), time.Now()) // no voter
+	a.confirm("n4", 5, a.next(), time.Now())
+	a.confirm("n4", 5, a.next(), time.Now()) // again
 	if isDone(w.done) {
 		t.Fatal("confirmed by one fresh voter of two")
 	}
-	a.confirm("n2", 5, a.next())
+	a.confirm("n2", 5, a.next(), time.Now())
 	if !isDone(w.done) {
 		t.Fatal("not confirmed by two fresh voters")
 	}
 	if len(a.waits) != 0 {
 		t.Errorf("%d waits are left", len(a.waits))
 	}
-	dropped := a.Confirm(5, []raft.ServerID{"n2"}, 1)
+	dropped := a.Confirm(5, servers("n2"), 1)
 	a.Drop(dropped)
 	a.Drop(dropped)
-	a.confirm("n2", 5, a.next())
+	a.confirm("n2", 5, a.next(), time.Now())
 	if isDone(dropped.done) {
 		t.Error("a dropped wait was confirmed")
 	}
+}
+
+// A round asks the voters that answered soonest, and none of them again before it has answered.
+// If too few are fast, it asks none in particular.
+func TestFastestVotersAreTakenOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := &acks{last: map[raft.ServerID]ack{}}
+		answer := func(id raft.ServerID, term uint64, ms time.Duration) {
+			a.confirm(id, term, a.next(), time.Now().Add(-ms*time.Millisecond))
+		}
+		want := func(need int, ids ...raft.ServerID) {
+			t.Helper()
+			got := a.TakeFastest(5, servers("n2", "n3", "n4", "n5", "n6", "n7"), need, 10*time.Millisecond)
+			if !slices.Equal(got, servers(ids...)) {
+				t.Errorf("%d voters: %v, want %v", need, got, ids)
+			}
+		}
+		answer("n2", 5, 3)
+		answer("n3", 5, 1)
+		answer("n4", 5, 2)
+		answer("n5", 5, 10) // too slow
+		answer("n6", 4, 0)  // in another term; n7 never
+		answer("n9", 5, 0)  // no voter
+		want(2, "n3", "n4")
+		want(2)
+		answer("n4", 5, 4)
+		want(2, "n2", "n4")
+		want(1)
+	})
 }
 
 type heartbeatTransport struct {

@@ -18,6 +18,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -80,12 +81,12 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	resp *raft.AppendEntriesResponse,
 ) error {
 	args.Entries = firstEntries(args.Entries)
-	stamp := t.next()
+	stamp, sent := t.next(), time.Now()
 	if err := t.note(id, target, t.Transport.AppendEntries(id, target, args, resp)); err != nil {
 		return err
 	}
 	if resp.Term == args.Term {
-		t.confirm(id, args.Term, stamp)
+		t.confirm(id, args.Term, stamp, sent)
 	}
 	if resp.Success {
 		t.noteCommitted(id, args.LeaderCommitIndex)
