@@ -44,16 +44,21 @@ const heapSmall = 128 << 20
 // processors make the same work cost more, so what is calm with all of them is
 // calm with one; between both the node stays as it is, and does not go to and fro.
 func (l load) busy() bool {
-	return l.used >= 0.75 || l.wait >= 100*time.Microsecond || l.heap > heapSmall
+	return l.used >= 0.75 || l.heap > heapSmall
 }
 
 func (l load) calm() bool {
 	return l.used < 0.6 && l.wait < 60*time.Microsecond && l.heap <= heapSmall/2
 }
 
+// queued reports whether goroutines have waited for a processor. One stall of the machine
+// looks the same, so that counts only if it goes on in the next period.
+func (l load) queued() bool { return l.wait >= 100*time.Microsecond }
+
 // processorTuner decides between one processor and all.
 type processorTuner struct {
 	all     bool
+	queued  bool // in the period before
 	periods int // calm ones, one after the other
 }
 
@@ -61,7 +66,7 @@ type processorTuner struct {
 // processors are to be used in the next.
 func (t *processorTuner) next(l load) (all bool) {
 	switch {
-	case l.busy():
+	case l.busy(), l.queued() && t.queued:
 		t.all, t.periods = true, 0
 	case !l.calm():
 		t.periods = 0
@@ -70,6 +75,7 @@ func (t *processorTuner) next(l load) (all bool) {
 			t.all = false
 		}
 	}
+	t.queued = l.queued()
 	return t.all
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
-// One busy period is enough for all processors, only a calm time for one, and a
-// load between both changes nothing.
+// One busy period, or two with a queue, are enough for all processors, only a calm time for
+// one, and a load between both changes nothing.
 func TestProcessorTuner(t *testing.T) {
 	tuner := processorTuner{all: true}
 	feed := func(periods int, l load) bool {
@@ -35,7 +35,10 @@ func TestProcessorTuner(t *testing.T) {
 		{"neither calm nor busy: stays", 100, between, false},
 		{"busy", 1, load{used: 0.8}, true},
 		{"idle", calmPeriods, load{}, false},
-		{"little is done, because the machine is not to be had", 1, load{used: 0.2, wait: time.Millisecond}, true},
+		{"a stall of the machine", 1, load{used: 0.2, wait: time.Millisecond}, false},
+		{"over", 1, little, false},
+		{"another stall", 1, load{used: 0.2, wait: time.Millisecond}, false},
+		{"it goes on: little is done, because the machine is not to be had", 1, load{used: 0.2, wait: time.Millisecond}, true},
 		{"idle again", calmPeriods, load{}, false},
 		{"many locks", 1, load{heap: heapSmall + 1}, true},
 		{"as many as before", 100, load{heap: heapSmall}, true},
