@@ -247,7 +247,7 @@ func (n *Node) confirmedLeader(ctx context.Context) bool {
 }
 
 // keepAlivePause is how long keep-alives wait for others to share a confirmation with: each
-// confirmation is a message to every node.
+// confirmation is a message to other nodes.
 const keepAlivePause = 20 * time.Millisecond
 
 func (n *Node) confirmLeaderSoon(ctx context.Context) (uint64, error) {
