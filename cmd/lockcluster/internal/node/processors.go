@@ -59,7 +59,7 @@ func (l load) queued() bool { return l.wait >= 100*time.Microsecond }
 type processorTuner struct {
 	all     bool
 	queued  bool // in the period before
-	periods int // calm ones, one after the other
+	periods int  // calm ones, one after the other
 }
 
 // next takes the load of the period that has ended, and reports whether all
