@@ -21,6 +21,9 @@ const (
 	loadPeriod = 100 * time.Millisecond
 	// calmPeriods is how long it has to be calm before one processor is enough.
 	calmPeriods = 20
+	// backlogPeriods is how many periods in a row have to end with a backlog before
+	// that is no longer chance.
+	backlogPeriods = 20
 )
 
 // load is what a node did in a period.
@@ -33,6 +36,10 @@ type load struct {
 	wait time.Duration
 	// heap is what is in use of it, in bytes.
 	heap uint64
+	// backlog is whether goroutines were ready to run at the end of the period. It is
+	// the only sign of a single long computation on a machine that is not to be had:
+	// that gets little time, and Go samples few of its waits.
+	backlog bool
 }
 
 // heapSmall is up to where a node may run on one processor. While a collection
@@ -57,16 +64,20 @@ func (l load) queued() bool { return l.wait >= 100*time.Microsecond }
 
 // processorTuner decides between one processor and all.
 type processorTuner struct {
-	all     bool
-	queued  bool // in the period before
-	periods int  // calm ones, one after the other
+	all      bool
+	queued   bool // in the period before
+	periods  int  // calm ones, one after the other
+	backlogs int  // periods that ended with one, one after the other
 }
 
 // next takes the load of the period that has ended, and reports whether all
 // processors are to be used in the next.
 func (t *processorTuner) next(l load) (all bool) {
+	if t.backlogs++; !l.backlog {
+		t.backlogs = 0
+	}
 	switch {
-	case l.busy(), l.queued() && t.queued:
+	case l.busy(), l.queued() && t.queued, t.backlogs >= backlogPeriods:
 		t.all, t.periods = true, 0
 	case !l.calm():
 		t.periods = 0
@@ -124,12 +135,14 @@ func followLoad(ctx context.Context) {
 type loadMeter struct {
 	at     time.Time
 	used   time.Duration
-	sample []metrics.Sample // waits, heap
+	sample []metrics.Sample // waits, heap, backlog
 	waits  []uint64         // how many goroutines have waited how long
 }
 
 func newLoadMeter() *loadMeter {
-	m := &loadMeter{sample: []metrics.Sample{{Name: "/sched/latencies:seconds"}, {Name: "/gc/heap/live:bytes"}}}
+	m := &loadMeter{sample: []metrics.Sample{
+		{Name: "/sched/latencies:seconds"}, {Name: "/gc/heap/live:bytes"}, {Name: "/sched/goroutines/runnable:goroutines"},
+	}}
 	m.read()
 	return m
 }
@@ -137,7 +150,12 @@ func newLoadMeter() *loadMeter {
 func (m *loadMeter) read() load {
 	now, used := time.Now(), processorTime()
 	metrics.Read(m.sample)
-	l := load{used: float64(used-m.used) / float64(max(now.Sub(m.at), 1)), wait: m.wait(), heap: m.sample[1].Value.Uint64()}
+	l := load{
+		used:    float64(used-m.used) / float64(max(now.Sub(m.at), 1)),
+		wait:    m.wait(),
+		heap:    m.sample[1].Value.Uint64(),
+		backlog: m.sample[2].Value.Uint64() > 0,
+	}
 	m.at, m.used = now, used
 	return l
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
-// One busy period, or two with a queue, are enough for all processors, only a calm time for
-// one, and a load between both changes nothing.
+// One busy period, two with a queue, or a backlog that stays are enough for all processors, only
+// a calm time for one, and a load between both changes nothing.
 func TestProcessorTuner(t *testing.T) {
 	tuner := processorTuner{all: true}
 	feed := func(periods int, l load) bool {
@@ -40,6 +40,11 @@ func TestProcessorTuner(t *testing.T) {
 		{"another stall", 1, load{used: 0.2, wait: time.Millisecond}, false},
 		{"it goes on: little is done, because the machine is not to be had", 1, load{used: 0.2, wait: time.Millisecond}, true},
 		{"idle again", calmPeriods, load{}, false},
+		{"a backlog by chance", backlogPeriods - 1, load{used: 0.1, backlog: true}, false},
+		{"worked off", 1, little, false},
+		{"another backlog", backlogPeriods - 1, load{used: 0.1, backlog: true}, false},
+		{"it stays: one long computation gets little of the machine", 1, load{used: 0.1, backlog: true}, true},
+		{"done", calmPeriods, load{}, false},
 		{"many locks", 1, load{heap: heapSmall + 1}, true},
 		{"as many as before", 100, load{heap: heapSmall}, true},
 		{"few", calmPeriods, load{heap: heapSmall / 2}, false},
