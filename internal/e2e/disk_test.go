@@ -103,14 +103,14 @@ func TestDisksFull(t *testing.T) {
 			}
 			return nil
 		})
-		refusesByRedis(t, c)
 		if run%2 == 1 {
 			for _, n := range c.All {
 				n.Signal(os.Kill)
 			}
 		}
 		c.WaitServing(t)
-		for _, dir := range dirs { // what the nodes have cut off their logs
+		// What the nodes have cut off their logs by now may be room enough for documents.
+		for _, dir := range dirs {
 			testutil.Fill(t, filepath.Join(dir, "more"))
 		}
 		pause(rnd)
@@ -120,6 +120,7 @@ func TestDisksFull(t *testing.T) {
 		if n := w.stored.Load() - stored; n > 0 {
 			t.Errorf("run %d: %d documents were stored while the disks were full", run, n)
 		}
+		refusesByRedis(t, c)
 		locks := 0
 		for _, op := range load.Recorder.Ops() {
 			if op.Request != nil && op.Err == "" && op.Invoke > after {
@@ -256,7 +257,9 @@ func (w *writers) write(c *client.Client, i int) {
 		Namespace: lockcluster.DefaultNamespace, Key: documentKey(i), Value: fmt.Appendf(make([]byte, documentSize), "%d", n),
 	})
 	if err != nil {
-		w.refused.Add(1)
+		if errors.Is(err, lockcluster.ErrNoSpace) {
+			w.refused.Add(1)
+		}
 		<-time.After(50 * time.Millisecond)
 		return
 	}
