@@ -18,6 +18,7 @@ import (
 
 // fill sets every field of v at random, fields of later versions too: a field
 // that wire.go does not know makes its bytes differ from package proto's.
+// It panics on a kind of field that it cannot set.
 func fill(r *rand.Rand, v reflect.Value) {
 	if t, ok := v.Addr().Interface().(*time.Time); ok {
 		if r.IntN(3) > 0 {
@@ -41,7 +42,12 @@ func fill(r *rand.Rand, v reflect.Value) {
 	case reflect.Slice:
 		if v.Type().Elem().Kind() == reflect.Uint8 {
 			v.SetBytes(bytes.Repeat([]byte{'{', 0xff}, []int{0, 5, 63, 64, 600, 9000}[r.IntN(6)]))
+		} else if r.IntN(10) == 0 { // rarely: a result may contain results
+			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+			fill(r, v.Index(0))
 		}
+	case reflect.Bool:
+		v.SetBool(true)
 	case reflect.Int, reflect.Int64:
 		v.SetInt(r.Int64() >> r.IntN(64) * int64(1-2*(r.IntN(8)/7)))
 	case reflect.Uint64:
@@ -50,6 +56,8 @@ func fill(r *rand.Rand, v reflect.Value) {
 		v.SetUint(r.Uint64N(256))
 	case reflect.Uint32:
 		v.SetUint(r.Uint64N(1 << 32))
+	default:
+		panic("cannot fill a field of type " + v.Type().String())
 	}
 }
 
