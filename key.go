@@ -55,6 +55,8 @@ func (k Key) Validate() error {
 		return err
 	}
 	switch {
+	case IsAgentNamespace(k.Namespace):
+		return fmt.Errorf("%w: namespace %s holds documents only", ErrInvalid, k.Namespace)
 	case k.Repo == "":
 		return fmt.Errorf("%w: the repository name is empty", ErrInvalid)
 	case k.Workspace == "":
@@ -70,8 +72,9 @@ func (k Key) Validate() error {
 }
 
 // ValidateNamespace reports what makes ns unusable. A namespace is 1 to 64
-// characters of a-z, A-Z, 0-9, '-', '_' and '.'.
+// characters of a-z, A-Z, 0-9, '-', '_' and '.', or the [AgentNamespace] of one.
 func ValidateNamespace(ns string) error {
+	ns, _ = BaseNamespace(ns)
 	if ns == "" || len(ns) > 64 {
 		return fmt.Errorf("%w: a namespace has 1 to 64 characters", ErrInvalid)
 	}

@@ -17,7 +17,8 @@ const (
 	KindHeld Kind = 3
 	// KindDelayed was held by a session that has expired: nobody gets it before the lock-delay ends.
 	KindDelayed Kind = 4
-	// KindReserved is free, and kept for a batch that waits for its other locks. No such lock is stored.
+	// KindReserved is free, and kept for a batch that waits for its other locks or, with a TTL, for its
+	// previous holder ([Release.Keep]). No listing has such a lock.
 	KindReserved Kind = 5
 	// KindMaintenance is free, and nobody gets it during a maintenance. No such lock is stored.
 	KindMaintenance Kind = 6
@@ -112,7 +113,7 @@ type Lock struct {
 
 // ExpiresAt returns when the lease would run out as far as the wall clock
 // tells, for display; the zero time for a lock that does not expire. The
-// leader's monotonic clock decides, and a new leader counts the TTL anew.
+// leader's monotonic clock decides, and time without a leader does not count.
 func (l *Lock) ExpiresAt() time.Time {
 	if l.TTL == 0 {
 		return time.Time{}

@@ -20,6 +20,8 @@ const (
 	SessionItemsMax = 10_000
 	// MaintenancesMax bounds the maintenance locks of a cluster.
 	MaintenancesMax = 1_000
+	// KeptMax bounds the locks that are kept for their previous holders. Beyond it a [Release] keeps nothing.
+	KeptMax = 100_000
 	// EventsMax bounds the events that are kept.
 	EventsMax = 100_000
 )
@@ -57,6 +59,9 @@ type AcquireBatch struct {
 	Session string
 	// Reason is shown to whoever is refused these locks.
 	Reason string
+	// Heartbeat, if above zero, cancels the wait when no [KeepAlive] has named its ticket for that long.
+	// Unlike a session it does not affect granted locks. It has no effect until all nodes support it.
+	Heartbeat time.Duration
 }
 
 // CancelWait gives up a waiting request. If it was granted meanwhile, its locks stay: others of the same owner
@@ -100,6 +105,7 @@ type OpenSession struct {
 type KeepAlive struct {
 	Namespace string
 	Session   string
+	Ticket    uint64 // instead of Session: a waiting request with an [AcquireBatch.Heartbeat]
 }
 
 // CloseSession ends a session: its locks are free at once, its waiting requests end.
@@ -141,6 +147,9 @@ type Maintenance struct {
 	Actor     string    // who has begun it
 	Reason    string    // shown to whoever is refused
 	Since     time.Time // wall time, for display; the cluster sets it
+	// Freeze also refuses the applies of pull requests that hold their locks. The cluster only stores it: the
+	// agent enforces it. A freeze is refused while a node runs a version without it.
+	Freeze bool
 }
 
 // Scope names the locks that m covers, for people.

@@ -48,6 +48,16 @@ type Release struct {
 	Namespace string
 	Text      string // the lock key's text form
 	Guard     Guard
+	// Keep, if above zero, keeps the lock for its owner for that long: no waiting request gets it, and no
+	// maintenance stops the owner from taking it again. Nobody holds it meanwhile; while its queue is
+	// empty, a request that does not wait may take it.
+	//
+	// All locks kept for an owner are handed over at once by a [ReleaseByPull], or by a Release without Keep of a lock
+	// that the owner holds or that is kept for it. Repeating this request with the lock's token and without Keep
+	// is therefore a safe way to hand over; its result is [StatusNotFound].
+	//
+	// Keep has no effect unless the enhanced system decides alone and all nodes support it.
+	Keep time.Duration
 }
 
 // Guard restricts a release to the lock that its sender means. All set fields
@@ -154,9 +164,12 @@ const (
 	RecordCommand  RecordKind = 2 // by command name
 	RecordDocument RecordKind = 3 // by document key
 
-	// These two are no records of clients: they only expire.
+	// These are no records of clients: they only expire.
 	RecordSession RecordKind = 4 // by session id
 	RecordTicket  RecordKind = 5 // by ticket number, 8 bytes, big endian
+
+	RecordKept      RecordKind = 6 // by lock key text, see [Release.Keep]
+	RecordHeartbeat RecordKind = 7 // by ticket number, see [AcquireBatch.Heartbeat]
 )
 
 // Valid reports whether k is a kind of record that clients see.
@@ -164,7 +177,7 @@ func (k RecordKind) Valid() bool { return k >= RecordLock && k <= RecordDocument
 
 // Expires reports whether records of kind k may have a lease.
 func (k RecordKind) Expires() bool {
-	return k == RecordLock || k == RecordDocument || k == RecordSession || k == RecordTicket
+	return k == RecordLock || k == RecordDocument || k >= RecordSession && k <= RecordHeartbeat
 }
 
 // Condition is something that a [Txn] has read and that must still be so.

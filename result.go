@@ -73,6 +73,8 @@ type Result struct {
 	Text        string   // for people; never holds a stored value
 	Results     []Result // one per request of a Txn, record of an Import or lock of an AcquireBatch
 	Ticket      uint64   // of the waiting request
+	Code        Code     // if set, Text is rendered from it and Args
+	Args        []string
 }
 
 // The errors every layer shares. Test with errors.Is.

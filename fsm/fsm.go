@@ -15,6 +15,8 @@ import (
 // Hooks tell the node what the log has changed. They are called on the apply
 // goroutine, must not block, and decide nothing. Each may be nil.
 type Hooks struct {
+	// Term is called before the first entry of a term is applied, with that entry's level.
+	Term func(level int)
 	// Leases is called with the leases that an entry has set or ended.
 	Leases func([]state.LeaseChange)
 	// Checkpoint is called when the log asks for a checkpoint, with the state's
@@ -70,9 +72,13 @@ func (f *FSM) Apply(l *raft.Log) any {
 	if err != nil {
 		panic(fmt.Sprintf("log entry %d: %v; this node stops so that it cannot differ from the others", l.Index, err))
 	}
+	if l.Term > term && f.hooks.Term != nil {
+		f.hooks.Term(entry.Level)
+	}
 	applied := make(Applied, len(entry.Commands))
 	var changes []state.LeaseChange
 	var a *state.Applier
+	f.store.RaiseLevel(entry.Level)
 	f.store.Update(l.Index, l.Term, func(tx state.Tx) {
 		a = state.Begin(tx, state.Env{Index: l.Index, Term: l.Term, Level: entry.Level, Now: entry.Time, Track: f.hooks.Changed != nil})
 		for i, c := range entry.Commands {

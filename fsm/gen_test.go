@@ -199,6 +199,9 @@ func (g *gen) release(ns string) lockcluster.Release {
 	if g.chance(20) {
 		r.Guard.Revision = g.revision(ns, lockcluster.RecordLock, r.Text)
 	}
+	if g.chance(40) {
+		r.Keep = time.Minute
+	}
 	return r
 }
 

@@ -230,7 +230,7 @@ func (p *pair) seen(t lockcluster.Token) {
 
 // mayExpire reports whether the enhanced system may end a lease now.
 func (p *pair) mayExpire(r state.Reader, l state.Lease) bool {
-	if l.Kind == lockcluster.RecordSession || l.Kind == lockcluster.RecordTicket {
+	if l.Kind >= lockcluster.RecordSession {
 		m := p.model.Migration()
 		return l.Namespace != m.Namespace || m.Mode != lockcluster.ModeGradual && p.model.MayExpire(l.Namespace, lockcluster.Assignment{})
 	}

@@ -262,6 +262,7 @@ func entryLog(at history.Position, commands []command.Command) (*raft.Log, error
 // TestWaitsEqualModel is [TestRulesEqualModel] with longer logs, nearly all about requests that
 // wait, sessions and maintenances.
 func TestWaitsEqualModel(t *testing.T) {
+	testutil.Long(t)
 	rnd := testutil.Rand(t)
 	for range sizeFrom(t, 4_000) / 400 {
 		rnd := rand.New(rand.NewPCG(rnd.Uint64(), 0)) // the same log, however long the others are

@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/lockcluster/lockcluster/fsm/command"
 	"github.com/lockcluster/lockcluster/fsm/state"
 )
 
@@ -16,7 +17,9 @@ import (
 //
 //	type (1 byte) | payload length (4, big endian) | CRC32C of type, length, payload (4) | payload
 //
-// Frame 'h', first and once: index, term, record count (8 bytes each).
+// Frame 'h', first and once: index, term, record count (8 bytes each). Above level 9 the highest
+// level that has changed the state follows (8 bytes); the releases below 9 cannot read that. Later
+// formats must begin in the same way, so that this build can tell them from damage.
 // Frame 'r', any number: records in key order, each as uvarint key length, key,
 // uvarint value length, value.
 // Frame 't', last and once: record count (8 bytes), data hash, internal hash (32
@@ -61,6 +64,9 @@ func WriteSnapshot(w io.Writer, view *state.View) error {
 	head = binary.BigEndian.AppendUint64(head, view.Index())
 	head = binary.BigEndian.AppendUint64(head, view.Term())
 	head = binary.BigEndian.AppendUint64(head, uint64(view.Len()))
+	if view.Level() > command.LevelReplicas {
+		head = binary.BigEndian.AppendUint64(head, uint64(view.Level()))
+	}
 	if err := writeFrame(bw, frameHeader, head); err != nil {
 		return err
 	}
@@ -121,7 +127,8 @@ func appendHash(b []byte, h state.Hash) []byte {
 
 // ReadSnapshot reads what [WriteSnapshot] wrote into a new store. It verifies
 // every checksum, the record count and both hashes; every error wraps
-// [ErrCorruptSnapshot] or is the reader's own.
+// [ErrCorruptSnapshot] or is the reader's own. That of a snapshot above
+// [command.LevelMax] also wraps [command.ErrNewer].
 func ReadSnapshot(r io.Reader) (*state.Mem, error) {
 	br := bufio.NewReaderSize(r, 1<<20)
 	magic := make([]byte, len(snapshotMagic))
@@ -132,12 +139,20 @@ func ReadSnapshot(r io.Reader) (*state.Mem, error) {
 	if err != nil {
 		return nil, err
 	}
+	mem := state.NewMem()
+	if kind == frameHeader && len(head) >= 32 {
+		level := binary.BigEndian.Uint64(head[24:])
+		if level > command.LevelMax {
+			return nil, &command.NewerError{Unreadable: ErrCorruptSnapshot, What: fmt.Sprintf("snapshot of level %d", level)}
+		}
+		mem.RaiseLevel(int(level))
+		head = slices.Delete(head, 24, 32)
+	}
 	if kind != frameHeader || len(head) != 24 {
 		return nil, fmt.Errorf("%w: no header", ErrCorruptSnapshot)
 	}
 	index, term := binary.BigEndian.Uint64(head), binary.BigEndian.Uint64(head[8:])
 	want := binary.BigEndian.Uint64(head[16:])
-	mem := state.NewMem()
 	err = mem.Restore(index, term, func(put func(string, []byte)) error {
 		return readRecords(br, want, put, func() state.Hashes { return mem.RestoringHashes() })
 	})

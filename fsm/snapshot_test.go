@@ -99,6 +99,7 @@ func mustApply(tb testing.TB, f *fsm.FSM, at history.Position, commands ...comma
 // more behind it is restored, and after each attempt the state that was there
 // stands as before.
 func TestRestoreRefusesDamage(t *testing.T) {
+	testutil.Long(t)
 	snapshot := mustPersist(t, smallState(t))
 	node := randomLog(t, testutil.Rand(t), 20).fsm
 	view := node.Store().View()

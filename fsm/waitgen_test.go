@@ -31,6 +31,12 @@ func (g *gen) waitRequest() lockcluster.Request {
 	if len(g.model.Sessions(ns)) == 0 && g.chance(15) {
 		return g.openSession(ns)
 	}
+	if kept := g.model.Kept(ns); len(kept) > 0 && g.chance(15) {
+		return g.aboutKept(one(g, kept))
+	}
+	if tickets := g.model.Tickets(); len(tickets) > 0 && g.chance(5) {
+		return g.aboutHeartbeat(tickets[max(g.pick(len(tickets)), g.pick(len(tickets)))])
+	}
 	switch n := g.pick(200); {
 	case n < 1:
 		return g.setFeatures("")
@@ -183,6 +189,9 @@ func (g *gen) batch(ns string) lockcluster.AcquireBatch {
 		r.Timeout = time.Duration(1+g.pick(3)) * time.Minute
 	}
 	r.Async = r.Wait && g.chance(10)
+	if r.Wait && g.chance(50) {
+		r.Heartbeat = time.Minute
+	}
 	return r
 }
 
@@ -226,6 +235,9 @@ func (p *pair) checkWaits(r state.Reader) error {
 		}
 	}
 	for _, ns := range genNamespaces {
+		if err := p.checkKept(r, ns); err != nil {
+			return err
+		}
 		var sessions []lockcluster.Session
 		state.Sessions(r, ns, func(s *lockcluster.Session) bool { sessions = append(sessions, *s); return true })
 		if want := p.model.Sessions(ns); fmt.Sprintf("%+v", want) != fmt.Sprintf("%+v", sessions) {

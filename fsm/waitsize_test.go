@@ -302,6 +302,7 @@ func TestNobodyWaitsTooLong(t *testing.T) {
 // TestBatchesAreWhole: after each entry an owner has all locks of its batch or none that it did
 // not have before, and no batches wait for each other for ever: their order sees to it.
 func TestBatchesAreWhole(t *testing.T) {
+	testutil.Long(t)
 	const locks = 12
 	rnd := testutil.Rand(t)
 	size, done, waited := sizeFrom(t, 20_000), 0, 0

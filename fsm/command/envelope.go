@@ -75,19 +75,21 @@ func envelopeSum(b []byte) uint32 {
 }
 
 // CheckEnvelope verifies an entry without decoding it. Every error wraps
-// [ErrCorrupt].
+// [ErrCorrupt]; that of an intact entry above [LevelMax] also wraps [ErrNewer].
 func CheckEnvelope(b []byte) error {
 	switch {
 	case len(b) < envelopeSize:
 		return fmt.Errorf("%w: %d bytes are too few for an envelope", ErrCorrupt, len(b))
 	case b[0] != envelopeMagic:
 		return fmt.Errorf("%w: magic 0x%02x", ErrCorrupt, b[0])
-	case b[1] < LevelFirst || b[1] > LevelMax:
-		return fmt.Errorf("%w: it is of level %d, this build knows levels up to %d", ErrCorrupt, b[1], LevelMax)
+	case b[1] < LevelFirst:
+		return fmt.Errorf("%w: it is of level %d", ErrCorrupt, b[1])
 	case int64(binary.BigEndian.Uint32(b[2:6])) != int64(len(b)-envelopeSize):
 		return fmt.Errorf("%w: length field does not match", ErrCorrupt)
 	case binary.BigEndian.Uint32(b[6:10]) != envelopeSum(b):
 		return fmt.Errorf("%w: checksum mismatch", ErrCorrupt)
+	case b[1] > LevelMax: // after the checksum, which tells it from damage
+		return &NewerError{ErrCorrupt, fmt.Sprintf("log entry of level %d", b[1])}
 	}
 	return nil
 }

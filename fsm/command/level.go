@@ -29,8 +29,10 @@ const (
 	// LevelGate: a closed gate also stops the changes of users and settings that may cancel a waiting
 	// request of its namespace.
 	LevelGate = 8
+	// LevelReplicas: the rules that several replicas of Atlantis depend on. fsm/DESIGN.md lists them.
+	LevelReplicas = 9
 
-	LevelMax = LevelGate // that this build knows
+	LevelMax = LevelReplicas // that this build knows
 )
 
 // Brief takes the value that req has brought out of its answer, which is kept on every node

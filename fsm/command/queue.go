@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -30,7 +31,7 @@ func levelOfConfig(r lockcluster.SetConfig) int {
 }
 
 func acquireBatchToPB(r lockcluster.AcquireBatch) *logpb.AcquireBatch {
-	pb := &logpb.AcquireBatch{Wait: r.Wait, Async: r.Async, TimeoutNs: int64(r.Timeout), Session: r.Session, Reason: []byte(r.Reason)}
+	pb := &logpb.AcquireBatch{Wait: r.Wait, Async: r.Async, TimeoutNs: int64(r.Timeout), Session: r.Session, Reason: []byte(r.Reason), HeartbeatNs: int64(r.Heartbeat)}
 	for _, l := range r.Locks {
 		pb.Locks = append(pb.Locks, acquireToPB(l))
 	}
@@ -40,6 +41,7 @@ func acquireBatchToPB(r lockcluster.AcquireBatch) *logpb.AcquireBatch {
 func acquireBatchFromPB(p *logpb.AcquireBatch) lockcluster.AcquireBatch {
 	r := lockcluster.AcquireBatch{
 		Wait: p.GetWait(), Async: p.GetAsync(), Timeout: time.Duration(p.GetTimeoutNs()), Session: p.GetSession(), Reason: string(p.GetReason()),
+		Heartbeat: time.Duration(p.GetHeartbeatNs()),
 	}
 	for _, l := range p.GetLocks() {
 		r.Locks = append(r.Locks, acquireFromPB(l))
@@ -70,7 +72,7 @@ func validateAcquireBatch(r lockcluster.AcquireBatch) error {
 	switch {
 	case r.Session != "" && first.Owner.ID == "":
 		return fmt.Errorf("%w: a pull request's lock does not end with a session; use an owner id", lockcluster.ErrInvalid)
-	case !r.Wait && (r.Async || r.Timeout != 0):
+	case !r.Wait && (r.Async || r.Timeout != 0 || r.Heartbeat != 0):
 		return fmt.Errorf("%w: only a request that waits has a time limit or a ticket", lockcluster.ErrInvalid)
 	case r.Wait && r.Timeout == 0 && r.Session == "" && first.Owner.ID != "":
 		return fmt.Errorf("%w: a wait needs an end: give it a time limit or a session", lockcluster.ErrInvalid)
@@ -80,7 +82,7 @@ func validateAcquireBatch(r lockcluster.AcquireBatch) error {
 			return err
 		}
 	}
-	if err := validateTTL(r.Timeout); err != nil {
+	if err := cmp.Or(validateTTL(r.Timeout), validateTTL(r.Heartbeat)); err != nil {
 		return err
 	}
 	return validateText("reason", r.Reason)
@@ -188,14 +190,22 @@ func validateOpenSession(r lockcluster.OpenSession) error {
 }
 
 func keepAliveToPB(r lockcluster.KeepAlive) *logpb.KeepAlive {
-	return &logpb.KeepAlive{Namespace: r.Namespace, Session: r.Session}
+	return &logpb.KeepAlive{Namespace: r.Namespace, Session: r.Session, Ticket: r.Ticket}
 }
 
 func keepAliveFromPB(p *logpb.KeepAlive) lockcluster.KeepAlive {
-	return lockcluster.KeepAlive{Namespace: p.GetNamespace(), Session: p.GetSession()}
+	return lockcluster.KeepAlive{Namespace: p.GetNamespace(), Session: p.GetSession(), Ticket: p.GetTicket()}
 }
 
-func validateKeepAlive(r lockcluster.KeepAlive) error { return validateSession(r.Namespace, r.Session) }
+func validateKeepAlive(r lockcluster.KeepAlive) error {
+	switch {
+	case r.Ticket == 0:
+		return validateSession(r.Namespace, r.Session)
+	case r.Session != "":
+		return fmt.Errorf("%w: a keep-alive names a session or a ticket, not both", lockcluster.ErrInvalid)
+	}
+	return lockcluster.ValidateNamespace(r.Namespace)
+}
 
 func closeSessionToPB(r lockcluster.CloseSession) *logpb.CloseSession {
 	return &logpb.CloseSession{Namespace: r.Namespace, Session: r.Session}
@@ -256,15 +266,22 @@ func validateActor(actor, reason string) error {
 func setMaintenanceToPB(r lockcluster.SetMaintenance) *logpb.SetMaintenance {
 	return &logpb.SetMaintenance{
 		Namespace: r.Namespace, Repo: []byte(r.Repo), Workspace: []byte(r.Workspace), Actor: []byte(r.Actor), Reason: []byte(r.Reason),
-		Since: instantToPB(r.Since), End: r.End,
+		Since: instantToPB(r.Since), End: r.End, Freeze: r.Freeze,
 	}
 }
 
 func setMaintenanceFromPB(p *logpb.SetMaintenance) lockcluster.SetMaintenance {
 	return lockcluster.SetMaintenance{End: p.GetEnd(), Maintenance: lockcluster.Maintenance{
 		Namespace: p.GetNamespace(), Repo: string(p.GetRepo()), Workspace: string(p.GetWorkspace()),
-		Actor: string(p.GetActor()), Reason: string(p.GetReason()), Since: instantFromPB(p.GetSince()),
+		Actor: string(p.GetActor()), Reason: string(p.GetReason()), Since: instantFromPB(p.GetSince()), Freeze: p.GetFreeze(),
 	}}
+}
+
+func levelOfMaintenance(r lockcluster.SetMaintenance) int {
+	if r.Freeze {
+		return LevelReplicas
+	}
+	return 0
 }
 
 func validateSetMaintenance(r lockcluster.SetMaintenance) error {

@@ -84,7 +84,7 @@ func acquireFromPB(p *logpb.Acquire) lockcluster.Acquire {
 func releaseToPB(r lockcluster.Release) *logpb.Release {
 	pb := &logpb.Release{
 		Namespace: r.Namespace, Text: []byte(r.Text), Pull: int64(r.Guard.Pull),
-		Token: tokenToPB(r.Guard.Token), Revision: r.Guard.Revision,
+		Token: tokenToPB(r.Guard.Token), Revision: r.Guard.Revision, KeepNs: int64(r.Keep),
 	}
 	if r.Guard.Owner != nil {
 		pb.Owner = ownerToPB(*r.Guard.Owner)
@@ -93,7 +93,7 @@ func releaseToPB(r lockcluster.Release) *logpb.Release {
 }
 
 func releaseFromPB(p *logpb.Release) lockcluster.Release {
-	r := lockcluster.Release{Namespace: p.GetNamespace(), Text: string(p.GetText())}
+	r := lockcluster.Release{Namespace: p.GetNamespace(), Text: string(p.GetText()), Keep: time.Duration(p.GetKeepNs())}
 	r.Guard = lockcluster.Guard{Pull: int(p.GetPull()), Token: tokenFromPB(p.GetToken()), Revision: p.GetRevision()}
 	if p.GetOwner() != nil {
 		owner := ownerFromPB(p.GetOwner())

@@ -130,17 +130,22 @@ func queueRequests() map[string]lockcluster.Request {
 		"acquire-batch": lockcluster.AcquireBatch{
 			Locks: []lockcluster.Acquire{sampleAcquire()}, Wait: true, Async: true, Timeout: time.Minute, Session: "0123", Reason: "release day",
 		},
-		"cancel-wait":   lockcluster.CancelWait{Namespace: "default", Ticket: 1 << 40, Owner: &owner},
-		"extend":        lockcluster.Extend{Namespace: "default", Text: "org/app/./default/", Guard: guard, TTL: time.Minute},
-		"open-session":  lockcluster.OpenSession{Namespace: "default", Session: "0123", Name: "runner", TTL: time.Minute, LockDelay: time.Second},
-		"keep-alive":    lockcluster.KeepAlive{Namespace: "default", Session: "0123"},
-		"close-session": lockcluster.CloseSession{Namespace: "default", Session: "0123"},
+		"cancel-wait":             lockcluster.CancelWait{Namespace: "default", Ticket: 1 << 40, Owner: &owner},
+		"extend":                  lockcluster.Extend{Namespace: "default", Text: "org/app/./default/", Guard: guard, TTL: time.Minute},
+		"open-session":            lockcluster.OpenSession{Namespace: "default", Session: "0123", Name: "runner", TTL: time.Minute, LockDelay: time.Second},
+		"keep-alive":              lockcluster.KeepAlive{Namespace: "default", Session: "0123"},
+		"keep-alive-ticket":       lockcluster.KeepAlive{Namespace: "default", Ticket: 7},
+		"release-keep":            lockcluster.Release{Namespace: "default", Text: "org/app/./default/", Keep: time.Minute},
+		"acquire-batch-heartbeat": lockcluster.AcquireBatch{Locks: []lockcluster.Acquire{sampleAcquire()}, Wait: true, Heartbeat: time.Second},
+		"resolve-code":            lockcluster.Resolve{Namespace: "default", Found: lockcluster.Result{Code: lockcluster.CodeNoHeartbeat, Args: []string{"15s"}}},
+		"close-session":           lockcluster.CloseSession{Namespace: "default", Session: "0123"},
 		"force-release": lockcluster.ForceRelease{
 			Namespace: "default", Text: "org/app/./default/", Token: lockcluster.Token{Epoch: 2, Counter: 9}, Actor: "jane", Reason: "the runner is gone",
 		},
 		"set-maintenance": lockcluster.SetMaintenance{End: true, Maintenance: lockcluster.Maintenance{
 			Namespace: "default", Repo: "org/app", Workspace: "prod", Actor: "jane", Reason: "the provider is down", Since: sampleTime,
 		}},
+		"set-maintenance-freeze": lockcluster.SetMaintenance{Maintenance: lockcluster.Maintenance{Namespace: "default", Actor: "jane", Reason: "year end", Freeze: true}},
 		"put-user": lockcluster.PutUser{
 			Name: "jane", Condition: lockcluster.PutIfPresent, Role: lockcluster.RoleOperator, Namespaces: []string{"default", "db1"},
 			Token: bytes.Repeat([]byte{7}, lockcluster.TokenHashSize), Revoke: true,

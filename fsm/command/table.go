@@ -22,6 +22,7 @@ var types = []*Type{
 	entry(Type{Name: "release", Permission: lockcluster.RoleClient, Method: "Release", InTransaction: true, Legacy: true, Urgent: true},
 		form[lockcluster.Release, *logpb.Release]{
 			decide: Rules.Release, validate: validateRelease, toPB: sure(releaseToPB), fromPB: sure(releaseFromPB),
+			level:     levelOfOptions[lockcluster.Release],
 			namespace: func(r lockcluster.Release) string { return r.Namespace },
 			record: func(r lockcluster.Release) lockcluster.RecordRef {
 				return lockcluster.RecordRef{Namespace: r.Namespace, Kind: lockcluster.RecordLock, Key: r.Text}
@@ -83,7 +84,7 @@ var types = []*Type{
 	entry(Type{Name: "acquire-batch", Permission: lockcluster.RoleClient, Method: "AcquireBatch", Level: LevelQueues},
 		form[lockcluster.AcquireBatch, *logpb.AcquireBatch]{
 			decide: Rules.AcquireBatch, validate: validateAcquireBatch, toPB: sure(acquireBatchToPB), fromPB: sure(acquireBatchFromPB),
-			namespace: namespaceOfBatch, features: featuresOfBatch,
+			namespace: namespaceOfBatch, features: featuresOfBatch, level: levelOfOptions[lockcluster.AcquireBatch],
 		}),
 	entry(Type{Name: "cancel-wait", Permission: lockcluster.RoleClient, Method: "CancelWait", Level: LevelQueues, Urgent: true},
 		form[lockcluster.CancelWait, *logpb.CancelWait]{
@@ -109,6 +110,7 @@ var types = []*Type{
 	entry(Type{Name: "keep-alive", Permission: lockcluster.RoleClient, Quiet: true, Method: "KeepAlive", Level: LevelQueues, Urgent: true},
 		form[lockcluster.KeepAlive, *logpb.KeepAlive]{
 			decide: Rules.KeepAlive, validate: validateKeepAlive, toPB: sure(keepAliveToPB), fromPB: sure(keepAliveFromPB),
+			level:     levelOfOptions[lockcluster.KeepAlive],
 			namespace: func(r lockcluster.KeepAlive) string { return r.Namespace },
 		}),
 	entry(Type{Name: "close-session", Permission: lockcluster.RoleClient, Method: "CloseSession", Level: LevelQueues, Urgent: true},
@@ -125,6 +127,7 @@ var types = []*Type{
 		form[lockcluster.SetMaintenance, *logpb.SetMaintenance]{
 			decide: Rules.SetMaintenance, validate: validateSetMaintenance, toPB: sure(setMaintenanceToPB), fromPB: sure(setMaintenanceFromPB),
 			namespace: func(r lockcluster.SetMaintenance) string { return r.Namespace },
+			level:     levelOfMaintenance,
 		}),
 
 	// Users.

@@ -221,10 +221,39 @@ func Unrouted(req lockcluster.Request) lockcluster.Request {
 func LevelOf(req lockcluster.Request) int {
 	req = Unrouted(req)
 	level := max(TypeOf(req).Level, TypeOf(req).level(req))
+	if namesAgentNamespace(req) {
+		level = max(level, LevelReplicas)
+	}
 	for _, part := range PartsOf(req) {
 		level = max(level, LevelOf(part))
 	}
 	return level
+}
+
+// namesAgentNamespace reports whether req has an agent namespace in a field where it is valid, and
+// invalid for nodes below [LevelReplicas]. [NamespaceOf] and [PartsOf] do not show all such fields.
+func namesAgentNamespace(req lockcluster.Request) bool {
+	ns := NamespaceOf(req)
+	switch r := req.(type) {
+	case lockcluster.Expire:
+		ns = r.Namespace
+	case lockcluster.Resolve:
+		ns = r.Namespace
+	case lockcluster.Shadow:
+		return lockcluster.IsAgentNamespace(r.Namespace) || slices.ContainsFunc(r.Requests, namesAgentNamespace)
+	case lockcluster.Import:
+		if slices.ContainsFunc(r.CommandLocks, func(c lockcluster.LockCommand) bool { return lockcluster.IsAgentNamespace(c.Namespace) }) ||
+			slices.ContainsFunc(r.Documents, func(d lockcluster.PutDocument) bool { return lockcluster.IsAgentNamespace(d.Namespace) }) {
+			return true
+		}
+	}
+	return lockcluster.IsAgentNamespace(ns)
+}
+
+// IsBookkeeping reports whether req changes nothing but records of an agent namespace.
+func IsBookkeeping(req lockcluster.Request) bool {
+	base, isAgent := lockcluster.BaseNamespace(NamespaceOf(req))
+	return isAgent && !Concerns(req, base)
 }
 
 // Grows reports whether req stores documents or many records.

@@ -36,7 +36,7 @@ func validatePutUser(r lockcluster.PutUser) error {
 		return fmt.Errorf("%w: a user is for at most %d namespaces, or for all", lockcluster.ErrInvalid, lockcluster.UserNamespacesMax)
 	}
 	for _, ns := range r.Namespaces {
-		if err := lockcluster.ValidateNamespace(ns); err != nil {
+		if err := validatePlainNamespace(ns); err != nil {
 			return err
 		}
 	}

@@ -18,6 +18,12 @@ const (
 	validateKindText = "a transaction condition names an unknown space"
 )
 
+// validatePlainNamespace is [lockcluster.ValidateNamespace] without agent namespaces. It refuses them with
+// the text of the releases that do not know them: that function cuts one suffix and checks the rest.
+func validatePlainNamespace(ns string) error {
+	return lockcluster.ValidateNamespace(lockcluster.AgentNamespace(ns))
+}
+
 func validateReleaseByPull(r lockcluster.ReleaseByPull) error {
 	if r.Repo == "" || strings.ContainsRune(r.Repo, 0) {
 		return fmt.Errorf("%w: a release by pull needs a repository", lockcluster.ErrInvalid)
@@ -81,6 +87,9 @@ func validateAcquire(r lockcluster.Acquire) error {
 func validateRelease(r lockcluster.Release) error {
 	if r.Text == "" || len(r.Text) > lockcluster.KeySizeMax {
 		return fmt.Errorf("%w: a lock key has 1 to %d bytes", lockcluster.ErrInvalid, lockcluster.KeySizeMax)
+	}
+	if err := validateTTL(r.Keep); err != nil {
+		return err
 	}
 	if r.Guard.Owner != nil {
 		if err := r.Guard.Owner.Validate(); err != nil {

@@ -53,7 +53,7 @@ func ValidateMigration(m *lockcluster.Migration) error {
 	if m.Mode == lockcluster.ModeEnhanced && m.Namespace == "" {
 		return nil
 	}
-	return lockcluster.ValidateNamespace(m.Namespace)
+	return validatePlainNamespace(m.Namespace)
 }
 
 func shortText(s string) bool { return len(s) <= reasonSizeMax && utf8.ValidString(s) }

@@ -141,10 +141,21 @@ func documentFromPB(p *logpb.Document) *lockcluster.Document {
 	}
 }
 
+// storedText returns the text that is encoded with r. That of a code is rendered when r is decoded.
+func storedText(r *lockcluster.Result) string {
+	if r.Code != "" {
+		return ""
+	}
+	return r.Text
+}
+
 func resultToPB(r lockcluster.Result) *logpb.Result {
 	pb := &logpb.Result{
 		Status: uint32(r.Status), Index: r.Index, Lock: lockToPB(r.Lock), CommandLock: commandLockToPB(r.CommandLock),
-		Document: documentToPB(r.Document), Token: tokenToPB(r.Token), Text: []byte(r.Text), Ticket: r.Ticket,
+		Document: documentToPB(r.Document), Token: tokenToPB(r.Token), Text: []byte(storedText(&r)), Ticket: r.Ticket, Code: []byte(r.Code),
+	}
+	for _, arg := range r.Args {
+		pb.Args = append(pb.Args, []byte(arg))
 	}
 	for i := range r.Locks {
 		pb.Locks = append(pb.Locks, lockToPB(&r.Locks[i]))
@@ -159,7 +170,13 @@ func resultFromPB(p *logpb.Result) lockcluster.Result {
 	r := lockcluster.Result{
 		Status: lockcluster.Status(p.GetStatus()), Index: p.GetIndex(), Lock: lockFromPB(p.GetLock()),
 		CommandLock: commandLockFromPB(p.GetCommandLock()), Document: documentFromPB(p.GetDocument()),
-		Token: tokenFromPB(p.GetToken()), Text: string(p.GetText()), Ticket: p.GetTicket(),
+		Token: tokenFromPB(p.GetToken()), Text: string(p.GetText()), Ticket: p.GetTicket(), Code: lockcluster.Code(p.GetCode()),
+	}
+	for _, arg := range p.GetArgs() {
+		r.Args = append(r.Args, string(arg))
+	}
+	if r.Code != "" {
+		r.Text = r.Code.Text(r.Args)
 	}
 	for _, l := range p.GetLocks() {
 		r.Locks = append(r.Locks, *lockFromPB(l))

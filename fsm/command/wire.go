@@ -79,12 +79,13 @@ func appendRelease(b []byte, r *lockcluster.Release) []byte {
 	}
 	b = appendNumber(b, 4, uint64(r.Guard.Pull))
 	b = appendToken(b, 5, r.Guard.Token)
-	return appendNumber(b, 6, r.Guard.Revision)
+	b = appendNumber(b, 6, r.Guard.Revision)
+	return appendNumber(b, 7, uint64(r.Keep))
 }
 
 // appendResult appends an answer; false if it is not for this file.
 func appendResult(b []byte, r *lockcluster.Result) ([]byte, bool) {
-	if r.CommandLock != nil || r.Document != nil || len(r.Locks) > 0 || len(r.Results) > 0 ||
+	if r.CommandLock != nil || r.Document != nil || len(r.Locks) > 0 || len(r.Results) > 0 || len(r.Args) > 0 ||
 		r.Lock != nil && !utf8.ValidString(r.Lock.Key.Namespace) {
 		return b, false
 	}
@@ -96,13 +97,14 @@ func appendResult(b []byte, r *lockcluster.Result) ([]byte, bool) {
 		b = closeAt(appendLock(b, r.Lock), at)
 	}
 	b = appendToken(b, 7, r.Token)
-	b = appendText(b, 8, r.Text)
-	return appendNumber(b, 10, r.Ticket), true
+	b = appendText(b, 8, storedText(r))
+	b = appendNumber(b, 10, r.Ticket)
+	return appendText(b, 11, string(r.Code)), true
 }
 
 // resultSize is about what appendResult appends, and not less.
 func resultSize(r *lockcluster.Result) int {
-	n := 256 + len(r.Text)
+	n := 256 + len(r.Text) + len(r.Code)
 	if l := r.Lock; l != nil {
 		n += keySize(&l.Key) + ownerSize(&l.Owner) + len(l.User) + len(l.Session) + len(l.Reason) + len(l.Value)
 	}

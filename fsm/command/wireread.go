@@ -112,6 +112,8 @@ func readRelease(b []byte) (lockcluster.Request, bool) {
 			r.Guard.Token = readToken(&w, f)
 		case 6:
 			r.Guard.Revision = w.number(f)
+		case 7:
+			r.Keep = time.Duration(w.number(f))
 		default:
 			return nil, false
 		}

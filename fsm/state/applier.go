@@ -147,7 +147,7 @@ func (a *Applier) decide(req lockcluster.Request) lockcluster.Result {
 	res := lockcluster.Result{Status: lockcluster.StatusNotActive, Text: a.inactive(req)}
 	if res.Text == "" {
 		var off bool
-		if res, off = a.disabled(command.FeaturesOf(req)); !off {
+		if res, off = a.disabled(a.featuresOf(req)); !off {
 			res = rules{a}.ordinary(req)
 			a.handOff()
 		}
@@ -230,6 +230,7 @@ func raiseEpoch(tx Tx, before *View, configured bool) lockcluster.Token {
 		now.LastTicket = max(now.LastTicket, waits.GetLastTicket()) // nobody's ticket becomes another's
 	}
 	a.dropEvents(before.Index() + 1)
+	a.dropBookkeeping()
 	if configured {
 		keepCluster(tx, before)
 	}

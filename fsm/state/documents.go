@@ -142,9 +142,16 @@ func (a rules) Expire(r lockcluster.Expire) lockcluster.Result {
 		return ignored
 	}
 	switch r.Kind {
-	case lockcluster.RecordSession, lockcluster.RecordTicket:
+	case lockcluster.RecordSession, lockcluster.RecordTicket, lockcluster.RecordKept, lockcluster.RecordHeartbeat:
 		if expires(a.stored, r.Namespace) != expiresAll {
 			return ignored
+		}
+		if r.Kind == lockcluster.RecordKept {
+			a.endKept(GetKept(a.tx, r.Namespace, r.Key))
+			return lockcluster.Result{Status: lockcluster.StatusExpired}
+		}
+		if r.Kind == lockcluster.RecordHeartbeat {
+			return a.expireHeartbeat(r.Namespace, r.Key)
 		}
 		if r.Kind == lockcluster.RecordTicket {
 			t := a.ticket(r.Namespace, binary.BigEndian.Uint64([]byte(r.Key)))

@@ -156,6 +156,16 @@ func (a *Applier) on(f lockcluster.Feature) bool {
 	return a.meta.Features != 0 && a.meta.Features&(1<<slices.Index(command.Features[:], f)) != 0
 }
 
+// featuresOf returns the features that a request needs. From [command.LevelReplicas] on, the queue alone lets a pull
+// request wait for several of Atlantis's locks together.
+func (a *Applier) featuresOf(req lockcluster.Request) []lockcluster.Feature {
+	needed := command.FeaturesOf(req)
+	if r, ok := req.(lockcluster.AcquireBatch); ok && a.env.Level >= command.LevelReplicas && r.Wait && r.Locks[0].Owner.ID == "" && len(r.Locks[0].Value) > 0 {
+		return slices.DeleteFunc(needed, func(f lockcluster.Feature) bool { return f == lockcluster.FeatureBatches })
+	}
+	return needed
+}
+
 // disabled returns the refusal of a request that needs a feature that is off.
 func (a *Applier) disabled(needed []lockcluster.Feature) (lockcluster.Result, bool) {
 	for _, f := range needed {

@@ -31,6 +31,8 @@ func TestGoldenRecords(t *testing.T) {
 	golden(t, "records-migration.txt", migrationRecords())
 	golden(t, "records-queues.txt", queueRecords())
 	golden(t, "records-users.txt", userRecords())
+	golden(t, "records-kept.txt", keptRecords(t))
+	golden(t, "records-freeze.txt", freezeRecords(t))
 }
 
 func golden(t *testing.T, name string, mem *state.Mem) {
@@ -66,7 +68,7 @@ func TestGoldenRecordsSetEveryField(t *testing.T) {
 		'q': &statepb.QueueRecord{}, 't': &statepb.TicketRecord{}, 'e': &statepb.SessionRecord{},
 		'z': &statepb.MaintenanceRecord{}, 'j': &statepb.EventsRecord{}, 'b': &statepb.WaitMetaRecord{},
 		'k': &statepb.ClientRecord{}, 'r': &statepb.RequestMetaRecord{}, 'g': &statepb.MigrationRecord{}, 's': &statepb.SettingRecord{},
-		'v': &statepb.UserRecord{},
+		'v': &statepb.UserRecord{}, 'K': &statepb.LockRecord{},
 	}
 	seen := map[protoreflect.FullName]bool{}
 	tables := map[byte]bool{}
@@ -95,8 +97,10 @@ func TestGoldenRecordsSetEveryField(t *testing.T) {
 	migrationRecords().View().Scan("", "", see)
 	queueRecords().View().Scan("", "", see)
 	userRecords().View().Scan("", "", see)
-	if got := len(tables); got != 26 {
-		t.Errorf("records of %d tables, keys.go has 26", got)
+	keptRecords(t).View().Scan("", "", see)
+	freezeRecords(t).View().Scan("", "", see)
+	if got := len(tables); got != 28 {
+		t.Errorf("records of %d tables, keys.go has 28", got)
 	}
 	all := statepb.File_fsm_state_record_proto.Messages()
 	for i := range all.Len() {

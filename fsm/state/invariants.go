@@ -41,6 +41,7 @@ func checkInvariants(r Reader, image bool) (err error) {
 	c.answers()
 	c.migration()
 	c.waiting()
+	c.keptLocks()
 	c.leases()
 	return errors.Join(c.errs...)
 }
@@ -93,7 +94,7 @@ func (c *checker) tables() {
 		string(tableLease) + string(tableMeta) + string(tableMigration) + string(tableSetting) + string(tableNode) + string(tableAnswer) + string(tableClient) +
 		string(tableAnswerOrder) + string(tableClientOrder) + string(tableRequestMeta) + string(tableQueue) + string(tableWaiter) + string(tableTicket) +
 		string(tableOwnerTicket) + string(tableEnded) + string(tableSession) + string(tableSessionItem) + string(tableMaintenance) + string(tableEvents) + string(tableWaitMeta) +
-		string(tableUser)
+		string(tableUser) + string(tableKept) + string(tableOwnerKept)
 	for from, found := "", true; found; {
 		found = false
 		c.r.Scan("", from, func(key string, _ []byte) bool {

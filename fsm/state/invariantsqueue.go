@@ -63,6 +63,9 @@ func (c *checker) tickets() map[recordName]uint64 {
 		} else if has {
 			c.leaseN++
 		}
+		if heartbeatOf(c.r, ns, t.number) > 0 {
+			c.leaseN++
+		}
 		for i := range t.locks {
 			if held := GetLock(c.r, ns, t.name(i).text); i == int(t.rec.GetAt()) && held != nil && !held.Kind.Blocked() && held.Owner.Same(t.locks[i].Owner) {
 				c.fail("ticket %d waits for %q, which its owner has", t.number, name.text)
@@ -95,6 +98,7 @@ func (c *checker) queues(places map[recordName]uint64) {
 			c.fail("the queue of %q counts %d requests, %d stand in it", text, q.GetWaiting(), places[name])
 		}
 		_, held := c.r.Get(lockKey(ns, text))
+		held = held || GetKept(c.r, ns, text) != nil
 		if q.GetReserved() != 0 {
 			if t := readTicket(c.r, ns, q.GetReserved()); held || t == nil || !t.stands || len(t.locks) == 1 {
 				c.fail("lock %q is reserved for ticket %d, which does not fit", text, q.GetReserved())

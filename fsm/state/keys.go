@@ -36,6 +36,8 @@ import (
 //	j index                events of a log entry
 //	b                      counters of sessions, queues and events
 //	v name                 user
+//	K ns 0 text            lock that is kept for its previous holder
+//	O ns 0 size owner text   kept locks by owner: no value
 //
 // ns, repo and session hold no NUL byte; what stands last, or after its size, may hold any byte.
 const (
@@ -65,6 +67,8 @@ const (
 	tableEvents      = 'j'
 	tableWaitMeta    = 'b'
 	tableUser        = 'v'
+	tableKept        = 'K'
+	tableOwnerKept   = 'O'
 )
 
 func isInternal(key string) bool {
@@ -159,6 +163,13 @@ func ownerPrefix(ns string, o *lockcluster.Owner) string {
 // ownerTicketKey is that of a request that waits for the lock with that key text.
 func ownerTicketKey(ns string, o *lockcluster.Owner, text string, ticket uint64) string {
 	return ownerPrefix(ns, o) + sized(text) + numberText(ticket)
+}
+
+func keptKey(ns, text string) string { return inNamespace(tableKept, ns, text) }
+
+// ownerKeptPrefix begins the locks that are kept for an owner; the key text follows.
+func ownerKeptPrefix(ns string, o *lockcluster.Owner) string {
+	return string(tableOwnerKept) + ownerPrefix(ns, o)[1:]
 }
 
 func endedKey(order uint64) string { return string(appendUint64([]byte{tableEnded}, order)) }

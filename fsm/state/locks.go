@@ -22,8 +22,8 @@ func (a *Applier) acquire(r lockcluster.Acquire, of terms) lockcluster.Result {
 	ns, text := r.Key.Namespace, r.Key.Text()
 	held := GetLock(a.tx, ns, text)
 	if held == nil {
-		if by := a.blocker(&r.Key, &r.Owner); by != nil {
-			return lockcluster.Result{Status: lockcluster.StatusHeld, Lock: by}
+		if by := a.blocker(&r.Key, &r.Owner, false); by != nil {
+			return explained(lockcluster.Result{Status: lockcluster.StatusHeld, Lock: by})
 		}
 	} else if held.Kind.Blocked() || !held.Owner.Same(r.Owner) {
 		return lockcluster.Result{Status: lockcluster.StatusHeld, Lock: held, Token: held.Token}
@@ -114,6 +114,9 @@ func (a *Applier) addLock(lock *lockcluster.Lock) {
 		a.putSessionItem(ns, lock.Session, lockItem(text), 1)
 	}
 	a.meta.Locks++
+	if kept := a.kept(ns, text); kept != nil {
+		a.removeKept(kept)
+	}
 	a.taken(ns, text)
 }
 
@@ -195,13 +198,21 @@ func (a *Applier) bindHost(ns, repo, host string, delta int) {
 func (a rules) Release(r lockcluster.Release) lockcluster.Result {
 	held := GetLock(a.tx, r.Namespace, r.Text)
 	if held == nil {
+		if kept := a.kept(r.Namespace, r.Text); kept != nil && r.Keep == 0 && r.Guard.Matches(kept) {
+			a.endKeptFor(r.Namespace, &kept.Owner)
+		}
 		return lockcluster.Result{Status: lockcluster.StatusNotFound}
 	}
 	if !r.Guard.Matches(held) {
 		return lockcluster.Result{Status: lockcluster.StatusNotHolder, Lock: held, Token: held.Token}
 	}
 	a.release(held, lockcluster.EventReleased, "")
-	return lockcluster.Result{Status: lockcluster.StatusReleased, Lock: held, Token: held.Token}
+	res := lockcluster.Result{Status: lockcluster.StatusReleased, Lock: held, Token: held.Token}
+	if r.Keep > 0 {
+		return a.keep(res, r.Keep)
+	}
+	a.endKeptFor(r.Namespace, &held.Owner)
+	return res
 }
 
 // ForceRelease implements [command.Rules].
@@ -262,6 +273,7 @@ func (a rules) ReleaseByPull(r lockcluster.ReleaseByPull) lockcluster.Result {
 		a.release(held, lockcluster.EventReleased, "")
 		res.Locks = append(res.Locks, *held)
 	}
+	a.endKeptFor(r.Namespace, &lockcluster.Owner{Host: r.Host, Repo: r.Repo, Pull: r.Pull})
 	a.cancelPull(&r)
 	return res
 }

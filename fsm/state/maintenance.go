@@ -33,7 +33,7 @@ func (a rules) SetMaintenance(r lockcluster.SetMaintenance) lockcluster.Result {
 	case a.meta.Maintenances >= lockcluster.MaintenancesMax:
 		return refuse("%d maintenances are under way already: end some", lockcluster.MaintenancesMax)
 	default:
-		a.tx.Put(key, encode(&statepb.MaintenanceRecord{Actor: []byte(r.Actor), Reason: []byte(r.Reason), SinceUnixMs: a.env.Now.UnixMilli()}))
+		a.tx.Put(key, encode(&statepb.MaintenanceRecord{Actor: []byte(r.Actor), Reason: []byte(r.Reason), SinceUnixMs: a.env.Now.UnixMilli(), Freeze: r.Freeze}))
 		a.meta.Maintenances++
 	}
 	a.note(&event)
@@ -74,6 +74,7 @@ func maintenanceOf(r Reader, key *lockcluster.Key) *lockcluster.Maintenance {
 func maintenanceFrom(ns, repo, workspace string, rec *statepb.MaintenanceRecord) *lockcluster.Maintenance {
 	return &lockcluster.Maintenance{
 		Namespace: ns, Repo: repo, Workspace: workspace, Actor: string(rec.GetActor()), Reason: string(rec.GetReason()), Since: millis(rec.GetSinceUnixMs()),
+		Freeze: rec.GetFreeze(),
 	}
 }
 

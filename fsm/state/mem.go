@@ -2,6 +2,7 @@ package state
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/tidwall/btree"
 )
@@ -13,6 +14,8 @@ const nodeDegree = 16
 // Mem is the in-memory store of a node: a copy-on-write B-tree (see
 // docs/adr/0002). One goroutine writes; any number read.
 type Mem struct {
+	level atomic.Int64 // see [Mem.RaiseLevel]
+
 	mu     sync.RWMutex // guards all below
 	tree   *btree.Map[string, []byte]
 	hashes Hashes
@@ -32,7 +35,11 @@ type View struct {
 	hashes Hashes
 	index  uint64
 	term   uint64
+	level  int
 }
+
+// Level returns the highest level that was given to [Mem.RaiseLevel], 0 if none was.
+func (v *View) Level() int { return v.level }
 
 // Get implements [Reader].
 func (v *View) Get(key string) ([]byte, bool) { return v.tree.Get(key) }
@@ -72,7 +79,7 @@ func (m *Mem) View() *View {
 
 func (m *Mem) viewLocked() *View {
 	if m.view == nil {
-		m.view = &View{tree: m.tree.Copy(), hashes: m.hashes, index: m.index, term: m.term}
+		m.view = &View{tree: m.tree.Copy(), hashes: m.hashes, index: m.index, term: m.term, level: int(m.level.Load())}
 	}
 	return m.view
 }
@@ -104,6 +111,9 @@ func (m *Mem) Update(index, term uint64, f func(tx Tx)) {
 	m.index, m.term = index, term
 }
 
+// RaiseLevel notes that the next [Mem.Update] follows the rules of that level. Only the writer calls it.
+func (m *Mem) RaiseLevel(level int) { m.level.Store(max(m.level.Load(), int64(level))) }
+
 // Position returns the log index and term the state stands at.
 func (m *Mem) Position() (index, term uint64) {
 	m.mu.RLock()
@@ -118,6 +128,7 @@ func (m *Mem) Replace(other *Mem) {
 	defer m.mu.Unlock()
 	m.tree, m.hashes, m.index, m.term, m.view = other.tree, other.hashes, other.index, other.term, nil
 	m.hasher = other.hasher
+	m.level.Store(other.level.Load())
 }
 
 // Restore fills an empty store with records; see the snapshot codec.

@@ -241,6 +241,7 @@ func (a rules) SetMigration(r lockcluster.SetMigration) lockcluster.Result {
 	a.rearm(was, before.Namespace) // all other namespaces were the enhanced system's
 	if a.stored.Decides(next.Namespace) != lockcluster.SystemEnhanced {
 		a.cancelAll(next.Namespace, fmt.Sprintf("in mode %s no request waits for a lock", next.Mode))
+		a.endAllKept(next.Namespace)
 		a.endMaintenances(next.Namespace, fmt.Sprintf("in mode %s there is no maintenance", next.Mode))
 	}
 	return res
@@ -282,7 +283,9 @@ func (a *Applier) rearm(was *lockcluster.Migration, ns string) {
 	if expires(a.stored, ns) <= expires(was, ns) {
 		return
 	}
-	for _, kind := range [...]lockcluster.RecordKind{lockcluster.RecordLock, lockcluster.RecordDocument, lockcluster.RecordSession, lockcluster.RecordTicket} {
+	for _, kind := range [...]lockcluster.RecordKind{
+		lockcluster.RecordLock, lockcluster.RecordDocument, lockcluster.RecordSession, lockcluster.RecordTicket, lockcluster.RecordKept, lockcluster.RecordHeartbeat,
+	} {
 		eachLease(a.tx, leaseKey(kind, ns, ""), func(l Lease) bool {
 			a.changes = append(a.changes, LeaseChange{Lease: l, Armed: true})
 			return true

@@ -259,8 +259,12 @@ func GetStats(r Reader) Stats {
 	}
 }
 
-// Namespaces returns the namespaces that hold locks or documents, in order.
+// Namespaces returns the namespaces that hold locks or documents, in order, without agent namespaces.
 func Namespaces(r Reader) []string {
+	return slices.DeleteFunc(allNamespaces(r), lockcluster.IsAgentNamespace)
+}
+
+func allNamespaces(r Reader) []string {
 	seen := map[string]bool{}
 	var names []string
 	for _, table := range []byte{tableLock, tableCommand, tableDocument} {

@@ -106,7 +106,7 @@ func (a *Applier) next(name recordName) {
 		if !get(a.tx, queueKey(name.ns, name.text), &q) || q.GetWaiting() == 0 || q.GetReserved() != 0 {
 			return
 		}
-		if _, held := a.tx.Get(lockKey(name.ns, name.text)); held {
+		if _, held := a.tx.Get(lockKey(name.ns, name.text)); held || a.kept(name.ns, name.text) != nil {
 			return
 		}
 		t := a.ticket(name.ns, firstOf(a.tx, name, &q))
@@ -262,6 +262,9 @@ func (a *Applier) reserve(t *ticket, i int) bool {
 	if held := GetLock(a.tx, name.ns, name.text); held != nil {
 		return !held.Kind.Blocked() && held.Owner.Same(t.locks[i].Owner)
 	}
+	if kept := a.kept(name.ns, name.text); kept != nil {
+		return kept.Owner.Same(t.locks[i].Owner)
+	}
 	if a.maintenanceOf(&t.locks[i].Key) != nil {
 		return false
 	}
@@ -293,12 +296,23 @@ func (a *Applier) unreserve(t *ticket, i int) {
 }
 
 // blocker returns what keeps owner from taking a lock that nobody holds, as a lock; nil if
-// nothing does. What is reserved for an owner is not kept from it.
-func (a *Applier) blocker(key *lockcluster.Key, owner *lockcluster.Owner) *lockcluster.Lock {
+// nothing does. What is reserved for an owner is not kept from it. waits: the request would join the queue.
+func (a *Applier) blocker(key *lockcluster.Key, owner *lockcluster.Owner, waits bool) *lockcluster.Lock {
+	var kept *lockcluster.Lock
+	if a.meta.Kept > 0 {
+		if kept = GetKept(a.tx, key.Namespace, key.Text()); kept != nil && kept.Owner.Same(*owner) {
+			return nil
+		}
+	}
 	if m := a.maintenanceOf(key); m != nil {
 		return &lockcluster.Lock{
 			Key: *key, Kind: lockcluster.KindMaintenance, Owner: lockcluster.Owner{ID: "maintenance"}, User: m.Actor, AcquiredAt: m.Since,
 			Reason: m.Reason, Priority: lockcluster.PriorityCritical,
+		}
+	}
+	if kept != nil {
+		if _, queued := a.tx.Get(queueKey(key.Namespace, key.Text())); queued || waits {
+			return kept
 		}
 	}
 	if a.meta.Queues == 0 {

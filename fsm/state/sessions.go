@@ -28,6 +28,9 @@ func (a rules) OpenSession(r lockcluster.OpenSession) lockcluster.Result {
 
 // KeepAlive implements [command.Rules].
 func (a rules) KeepAlive(r lockcluster.KeepAlive) lockcluster.Result {
+	if r.Ticket != 0 {
+		return a.heartbeat(r.Namespace, r.Ticket)
+	}
 	session := GetSession(a.tx, r.Namespace, r.Session)
 	if session == nil {
 		return noSession(r.Session)

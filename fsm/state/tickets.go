@@ -127,20 +127,20 @@ func (a rules) AcquireBatch(r lockcluster.AcquireBatch) lockcluster.Result {
 	if conflict := a.hostConflict(t); conflict != nil {
 		return *conflict
 	}
-	holders := a.holdersFor(t)
+	holders := a.holdersFor(t, r.Wait)
 	switch {
 	case len(holders) == 0:
 		return a.takeAll(t)
 	case !r.Wait:
-		return lockcluster.Result{Status: lockcluster.StatusHeld, Lock: &holders[0], Token: holders[0].Token, Locks: holders}
+		return explained(lockcluster.Result{Status: lockcluster.StatusHeld, Lock: &holders[0], Token: holders[0].Token, Locks: holders})
 	}
-	return a.wait(t, r.Timeout)
+	return a.wait(t, r.Timeout, r.Heartbeat)
 }
 
 // holdersFor returns the locks that keep t from having its own, without stored values.
-func (a *Applier) holdersFor(t *ticket) (holders []lockcluster.Lock) {
+func (a *Applier) holdersFor(t *ticket, waits bool) (holders []lockcluster.Lock) {
 	for i := range t.locks {
-		if held := a.holderFor(&t.locks[i]); held != nil {
+		if held := a.holderFor(&t.locks[i], waits); held != nil {
 			held.Value = nil
 			holders = append(holders, *held)
 		}
@@ -149,10 +149,10 @@ func (a *Applier) holdersFor(t *ticket) (holders []lockcluster.Lock) {
 }
 
 // holderFor returns the lock that keeps its key from r, nil if r can have it.
-func (a *Applier) holderFor(r *lockcluster.Acquire) *lockcluster.Lock {
+func (a *Applier) holderFor(r *lockcluster.Acquire, waits bool) *lockcluster.Lock {
 	held := GetLock(a.tx, r.Key.Namespace, r.Key.Text())
 	if held == nil {
-		return a.blocker(&r.Key, &r.Owner)
+		return a.blocker(&r.Key, &r.Owner, waits)
 	}
 	if !held.Kind.Blocked() && held.Owner.Same(r.Owner) {
 		return nil
@@ -194,7 +194,7 @@ func (a *Applier) takeAll(t *ticket) lockcluster.Result {
 
 // wait gives t a ticket and a place in a queue. The answer is that of the ticket if it has
 // ended at once.
-func (a *Applier) wait(t *ticket, timeout time.Duration) lockcluster.Result {
+func (a *Applier) wait(t *ticket, timeout, heartbeat time.Duration) lockcluster.Result {
 	meta := a.waitMeta()
 	t.rec.Requests = encodeRequests(t.locks)
 	if o := a.origin; o != nil && o.Token != 0 {
@@ -219,6 +219,9 @@ func (a *Applier) wait(t *ticket, timeout time.Duration) lockcluster.Result {
 	if timeout > 0 {
 		a.arm(lockcluster.RecordTicket, t.ns, numberText(t.number), timeout)
 	}
+	if heartbeat > 0 && a.env.Level >= command.LevelReplicas {
+		a.arm(lockcluster.RecordHeartbeat, t.ns, numberText(t.number), heartbeat)
+	}
 	a.noteTicket(lockcluster.EventQueued, t, string(t.rec.Reason))
 	if len(t.locks) == 1 {
 		a.join(t, 0)
@@ -233,7 +236,7 @@ func (a *Applier) wait(t *ticket, timeout time.Duration) lockcluster.Result {
 	if i := slices.IndexFunc(a.ended, func(e EndedTicket) bool { return e.Number == t.number }); i >= 0 {
 		return a.ended[i].Result
 	}
-	res := lockcluster.Result{Status: lockcluster.StatusWaiting, Ticket: t.number, Locks: a.holdersFor(t)}
+	res := lockcluster.Result{Status: lockcluster.StatusWaiting, Ticket: t.number, Locks: a.holdersFor(t, true)}
 	if len(res.Locks) > 0 { // none if the owner's own batch keeps it
 		res.Lock, res.Token = &res.Locks[0], res.Locks[0].Token
 	}
@@ -310,6 +313,9 @@ func (a *Applier) end(t *ticket, res lockcluster.Result) {
 	if t.rec.GetTimeoutNs() > 0 {
 		a.disarm(lockcluster.RecordTicket, t.ns, numberText(t.number))
 	}
+	if heartbeatOf(a.tx, t.ns, t.number) > 0 {
+		a.disarm(lockcluster.RecordHeartbeat, t.ns, numberText(t.number))
+	}
 	meta := a.waitMeta()
 	meta.Waiting -= uint64(len(t.locks))
 	meta.WaitingBytes -= sizeOf(t.rec.Requests)
@@ -330,7 +336,7 @@ func (a *Applier) end(t *ticket, res lockcluster.Result) {
 	a.tx.Put(endedKey(meta.EndedOrder), []byte(ticketKey(t.ns, t.number)))
 	a.ended = append(a.ended, EndedTicket{t.ns, t.number, res, t.locks[0].Priority, a.env.Now.Sub(millis(t.rec.GetSinceUnixMs()))})
 	if res.Status != lockcluster.StatusGranted {
-		a.noteTicket(endEvent(res.Status), t, res.Text)
+		a.noteTicket(endEvent(res.Status), t, cmp.Or(string(res.Code), res.Text)) // events are state, and the text of a code is not
 	}
 	for meta.Ended > endedMax || meta.EndedBytes > endedBytesMax && meta.Ended > 1 {
 		order, key := a.oldest(tableEnded)

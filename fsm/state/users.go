@@ -110,7 +110,7 @@ func lacks(rec *statepb.UserRecord, o *lockcluster.Origin, req lockcluster.Reque
 	if need != lockcluster.RoleNode && role < need {
 		return "user " + o.User + " is " + role.String() + " now"
 	}
-	ns := command.NamespaceOf(req)
+	ns, _ := lockcluster.BaseNamespace(command.NamespaceOf(req))
 	switch {
 	case len(rec.GetNamespaces()) == 0, slices.Contains(rec.GetNamespaces(), ns):
 	case ns != "":

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/fsm/state/statepb"
 )
 
@@ -26,6 +27,15 @@ func AllWaiting(r Reader) (all []Waiting) {
 		all[i].Requests++
 	}
 	return all
+}
+
+// Waits reports whether a request of owner waits, on whichever VCS host.
+func Waits(r Reader, ns string, owner *lockcluster.Owner) (waits bool) {
+	r.Scan(ownerPrefix(ns, owner), "", func(string, []byte) bool {
+		waits = true
+		return false
+	})
+	return waits
 }
 
 // SessionCount returns how many clients keep a session alive; it costs one read.

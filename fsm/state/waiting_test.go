@@ -10,6 +10,7 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/fsm/command"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // switchOn returns the request that turns features on, all without any.
@@ -392,6 +393,7 @@ func (r *rules) work(req lockcluster.Request) int {
 // Twice as many waiting requests are not more than about twice the work for the one request that
 // ends them all, and the same for each that comes, however they are tangled.
 func TestWorkGrowsWithWhatWaits(t *testing.T) {
+	testutil.Long(t)
 	session := lockcluster.OpenSession{Namespace: "default", Session: "s1", TTL: time.Minute}
 	maintenance := lockcluster.SetMaintenance{Maintenance: lockcluster.Maintenance{Namespace: "default", Actor: "jane", Reason: "test"}}
 	ended := maintenance

@@ -9,6 +9,7 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/fsm/command"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // mustRefuse requires a refusal that says what to do, and that leaves nothing.
@@ -37,6 +38,7 @@ func (r *rules) tickets() (all []string) {
 
 // The queues are bounded: one lock's, all together, and what the search for a deadlock looks at.
 func TestLimitsOfWaiting(t *testing.T) {
+	testutil.Long(t)
 	t.Run("one lock", func(t *testing.T) {
 		r := newRules(t)
 		r.do(switchOn(lockcluster.FeaturePriorities))
@@ -81,6 +83,7 @@ func TestLimitsOfWaiting(t *testing.T) {
 
 // Ended requests are kept for callers that ask later, the newest of them, within a bound in bytes.
 func TestEndedRequestsAreBounded(t *testing.T) {
+	testutil.Long(t)
 	r := newRules(t)
 	r.do(switchOn(lockcluster.FeaturePriorities, lockcluster.FeatureBatches))
 	r.do(lockOf("a", "x"))
@@ -103,6 +106,7 @@ func TestEndedRequestsAreBounded(t *testing.T) {
 // The entry that makes a request wait may grant it and then end so many others that its own end is
 // not kept: its sender is answered nevertheless.
 func TestRequestThatOthersPushOut(t *testing.T) {
+	testutil.Long(t)
 	r := newRules(t)
 	r.do(switchOn())
 	r.do(lockcluster.SetConfig{Settings: []lockcluster.Setting{{Name: lockcluster.DeadlockPolicySetting, Value: string(lockcluster.DeadlockOldest)}}})

@@ -174,7 +174,8 @@ func appendMeta(b []byte, rec *statepb.MetaRecord) []byte {
 	b = appendNumber(b, 7, protowire.EncodeBool(rec.Mirrored))
 	b = appendNumber(b, 8, rec.Queues)
 	b = appendNumber(b, 9, rec.Maintenances)
-	return appendNumber(b, 10, rec.Features)
+	b = appendNumber(b, 10, rec.Features)
+	return appendNumber(b, 11, rec.Kept)
 }
 
 func scanMeta(b []byte, rec *statepb.MetaRecord) bool {
@@ -200,6 +201,8 @@ func scanMeta(b []byte, rec *statepb.MetaRecord) bool {
 			rec.Maintenances = v
 		case 10:
 			rec.Features = v
+		case 11:
+			rec.Kept = v
 		default:
 			return false
 		}

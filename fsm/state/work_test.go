@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/fsm/command"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // working applies entries whose cost has a low limit.
@@ -92,6 +93,7 @@ func pull(number, locks int) (requests []lockcluster.Request) {
 // So an entry decides only some of the short requests that cost much; the others are decided when
 // their senders try again. A transaction with too many of them is refused, and changes nothing.
 func TestCostOfEntryIsBounded(t *testing.T) {
+	testutil.Long(t)
 	const requests = 300
 	value := []byte(strings.Repeat("v", 16<<10))
 	key := lockcluster.Key{Namespace: "default", Repo: "org/app", Path: ".", Workspace: "w"}

@@ -177,6 +177,7 @@ func backInTime(rnd *rand.Rand, ops []history.Op, fits func(*history.Op) bool, s
 // TestMutantsAreCaught: a single wrong answer in an otherwise right history is found, and
 // shown with few operations and without stored values.
 func TestMutantsAreCaught(t *testing.T) {
+	testutil.Long(t)
 	rnd := testutil.Rand(t)
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {

@@ -193,7 +193,7 @@ func (m *Model) decide(at Position, req lockcluster.Request) lockcluster.Result 
 		switch {
 		case m.inactive(req):
 			res = lockcluster.Result{Status: lockcluster.StatusNotActive}
-		case m.disabled(req):
+		case m.disabled(req, at.Level):
 			res = lockcluster.Result{Status: lockcluster.StatusRefused}
 		default:
 			res = m.plain(at, req)
@@ -220,7 +220,7 @@ func (m *Model) mutate(at Position, req lockcluster.Request) lockcluster.Result 
 	case lockcluster.Acquire:
 		return m.acquire(at, r, manner{renews: true, lasts: at.Level >= command.LevelReacquire})
 	case lockcluster.Release:
-		return m.release(r)
+		return m.release(at, r)
 	case lockcluster.ReleaseByPull:
 		return m.releaseByPull(at, r)
 	case lockcluster.LockCommand:

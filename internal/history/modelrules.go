@@ -20,8 +20,8 @@ func (m *Model) acquire(at Position, r lockcluster.Acquire, how manner) lockclus
 	n := name{r.Key.Namespace, r.Key.Text()}
 	held, isHeld := m.locks[n]
 	if !isHeld {
-		if by := m.keptFrom(r.Key, r.Owner); by != nil {
-			return lockcluster.Result{Status: lockcluster.StatusHeld, Lock: by}
+		if by := m.keptFrom(r.Key, r.Owner, false); by != nil {
+			return explained(lockcluster.Result{Status: lockcluster.StatusHeld, Lock: by})
 		}
 	}
 	switch {
@@ -92,21 +92,29 @@ func (m *Model) boundElsewhere(r lockcluster.Acquire) bool {
 	return p != nil && r.Owner.Host != "" && len(p.hosts) > 0 && p.hosts[r.Owner.Host] == 0
 }
 
-func (m *Model) release(r lockcluster.Release) lockcluster.Result {
+func (m *Model) release(at Position, r lockcluster.Release) lockcluster.Result {
 	held := m.Lock(r.Namespace, r.Text)
 	switch {
 	case held == nil:
+		if kept, ok := m.kept[name{r.Namespace, r.Text}]; ok && r.Keep == 0 && matches(r.Guard, &kept) {
+			m.endKeptFor(r.Namespace, kept.Owner)
+		}
 		return lockcluster.Result{Status: lockcluster.StatusNotFound}
 	case !matches(r.Guard, held):
 		return lockcluster.Result{Status: lockcluster.StatusNotHolder, Lock: held, Token: held.Token}
 	}
 	m.drop(held, lockcluster.EventReleased)
+	if r.Keep > 0 {
+		m.keep(at, held, r.Keep)
+	} else {
+		m.endKeptFor(r.Namespace, held.Owner)
+	}
 	return lockcluster.Result{Status: lockcluster.StatusReleased, Lock: held, Token: held.Token}
 }
 
 func matches(g lockcluster.Guard, held *lockcluster.Lock) bool {
 	return (g.Owner == nil || g.Owner.Same(held.Owner)) &&
-		(g.Pull == 0 || held.Kind == lockcluster.KindPull && held.Owner.Pull == g.Pull) &&
+		(g.Pull == 0 || held.Owner.ID == "" && held.Owner.Pull == g.Pull) &&
 		(g.Token.IsZero() || g.Token == held.Token) &&
 		(g.Revision == 0 || g.Revision == held.Revision)
 }
@@ -122,8 +130,9 @@ func (m *Model) releaseByPull(at Position, r lockcluster.ReleaseByPull) lockclus
 		m.drop(&l, lockcluster.EventReleased)
 		res.Locks = append(res.Locks, l)
 	}
+	owner := lockcluster.Owner{Host: r.Host, Repo: r.Repo, Pull: r.Pull}
+	m.endKeptFor(r.Namespace, owner)
 	if m.routed == nil {
-		owner := lockcluster.Owner{Host: r.Host, Repo: r.Repo, Pull: r.Pull}
 		m.cancelWhere(at, func(t *ticket) bool { return t.ns == r.Namespace && t.owner().Same(owner) })
 	}
 	return res
@@ -215,7 +224,7 @@ func (m *Model) setTTL(at Position, r lockcluster.SetTTL) lockcluster.Result {
 
 func (m *Model) expire(at Position, r lockcluster.Expire) lockcluster.Result {
 	n := name{r.Namespace, r.Key}
-	if r.Kind == lockcluster.RecordSession || r.Kind == lockcluster.RecordTicket {
+	if r.Kind >= lockcluster.RecordSession {
 		if res, ok := m.expireWait(at, r); ok {
 			return res
 		}

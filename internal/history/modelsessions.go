@@ -37,6 +37,15 @@ func (m *Model) openSession(at Position, r lockcluster.OpenSession) lockcluster.
 	return lockcluster.Result{Status: lockcluster.StatusApplied}
 }
 
+func (m *Model) heartbeat(r lockcluster.KeepAlive) lockcluster.Result {
+	if m.Lease(r.Namespace, lockcluster.RecordHeartbeat, TicketKey(r.Ticket)) == 0 {
+		return lockcluster.Result{Status: lockcluster.StatusNotFound}
+	}
+	m.tickets[r.Ticket-1].heartbeat = m.nextLease()
+	m.version++
+	return lockcluster.Result{Status: lockcluster.StatusApplied}
+}
+
 // endSession ends the locks of a session by their texts, then its requests.
 func (m *Model) endSession(at Position, n name, expired bool) (locks []lockcluster.Lock) {
 	s := m.sessions[n]
@@ -105,6 +114,7 @@ func (m *Model) setMaintenance(at Position, r lockcluster.SetMaintenance) lockcl
 // legacyDecides ends what there is only where the enhanced system decides.
 func (m *Model) legacyDecides(at Position, ns string) {
 	m.cancelWhere(at, func(t *ticket) bool { return t.ns == ns })
+	m.endAllKept(ns)
 	slices.SortFunc(m.maintenances, func(a, b lockcluster.Maintenance) int {
 		return cmp.Or(strings.Compare(a.Repo, b.Repo), strings.Compare(a.Workspace, b.Workspace))
 	})
@@ -122,8 +132,15 @@ func (m *Model) legacyDecides(at Position, ns string) {
 // expireWait ends a session or a waiting request; ok is false if that lease has ended.
 func (m *Model) expireWait(at Position, r lockcluster.Expire) (res lockcluster.Result, ok bool) {
 	switch {
-	case r.Term != at.Term || !m.MayExpire(r.Namespace, lockcluster.Assignment{}) || m.Migration().Mode == lockcluster.ModeGradual && r.Namespace == m.migration.Namespace:
+	case r.Term != at.Term || !m.decidesAlone(r.Namespace):
 		return res, false
+	case r.Kind == lockcluster.RecordKept:
+		n := name{r.Namespace, r.Key}
+		if kept, ok := m.kept[n]; !ok || kept.LeaseEpoch != r.LeaseEpoch {
+			return res, false
+		}
+		m.endKept(n)
+		return lockcluster.Result{Status: lockcluster.StatusExpired}, true
 	case r.Kind == lockcluster.RecordSession:
 		n := name{r.Namespace, r.Key}
 		if s, ok := m.sessions[n]; !ok || s.lease != r.LeaseEpoch {
@@ -133,8 +150,12 @@ func (m *Model) expireWait(at Position, r lockcluster.Expire) (res lockcluster.R
 	}
 	for i := range m.tickets {
 		t := &m.tickets[i]
-		if t.ns == r.Namespace && t.lease != 0 && t.lease == r.LeaseEpoch && r.Key == TicketKey(t.number) {
-			m.end(at, t.number, lockcluster.Result{Status: lockcluster.StatusTimedOut})
+		lease, end := t.lease, lockcluster.Result{Status: lockcluster.StatusTimedOut}
+		if r.Kind == lockcluster.RecordHeartbeat {
+			lease, end = t.heartbeat, lockcluster.Result{Status: lockcluster.StatusCancelled, Code: lockcluster.CodeNoHeartbeat, Args: []string{t.Heartbeat.String()}}
+		}
+		if t.ns == r.Namespace && lease != 0 && lease == r.LeaseEpoch && r.Key == TicketKey(t.number) {
+			m.end(at, t.number, end)
 			return lockcluster.Result{Status: lockcluster.StatusExpired, Ticket: t.number}, true
 		}
 	}

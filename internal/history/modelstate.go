@@ -158,6 +158,7 @@ func (m *Model) setLock(n name, l *lockcluster.Lock) {
 	case l == nil:
 		m.free = append(m.free, n)
 	case old == nil:
+		delete(m.kept, n)
 		delete(m.reserved, n) // it was reserved for the same owner
 		if m.forget(n); len(m.queue(n)) > 0 {
 			m.taken = append(m.taken, n)

@@ -45,6 +45,9 @@ func (m *Model) Lease(ns string, kind lockcluster.RecordKind, key string) (epoch
 	}
 	for i := range m.tickets {
 		if t := &m.tickets[i]; t.ns == ns && TicketKey(t.number) == key {
+			if kind == lockcluster.RecordHeartbeat {
+				return t.heartbeat
+			}
 			return t.lease
 		}
 	}

@@ -22,6 +22,7 @@ type waits struct {
 	served       map[name][]uint64
 	reserved     map[name]uint64
 	sessions     map[name]session
+	kept         map[name]lockcluster.Lock
 	maintenances []lockcluster.Maintenance
 	events       []lockcluster.Event
 
@@ -39,6 +40,8 @@ type ticket struct {
 	lease  uint64
 	at     int // the lock for which it waits; -1: it has ended, or goes on
 	result lockcluster.Result
+
+	heartbeat uint64 // its lease epoch; 0: it needs none
 }
 
 type session struct {
@@ -54,13 +57,14 @@ type suspect struct {
 }
 
 func newWaits() waits {
-	return waits{served: map[name][]uint64{}, reserved: map[name]uint64{}, sessions: map[name]session{}}
+	return waits{served: map[name][]uint64{}, reserved: map[name]uint64{}, sessions: map[name]session{}, kept: map[name]lockcluster.Lock{}}
 }
 
 func (w *waits) clone() waits {
 	c := *w
 	c.tickets, c.maintenances, c.events = slices.Clone(w.tickets), slices.Clone(w.maintenances), slices.Clone(w.events)
 	c.served, c.reserved, c.sessions = maps.Clone(w.served), maps.Clone(w.reserved), maps.Clone(w.sessions)
+	c.kept = maps.Clone(w.kept)
 	c.free, c.taken, c.suspects = slices.Clone(w.free), slices.Clone(w.taken), slices.Clone(w.suspects)
 	return c
 }
@@ -72,10 +76,11 @@ func (t *ticket) owner() lockcluster.Owner { return t.Locks[0].Owner }
 func (m *Model) on(f lockcluster.Feature) bool { return m.settings[f.Setting()] == "true" }
 
 // disabled reports whether a request needs a feature that is off.
-func (m *Model) disabled(req lockcluster.Request) bool {
+func (m *Model) disabled(req lockcluster.Request, level int) bool {
 	switch r := req.(type) {
 	case lockcluster.AcquireBatch:
-		return r.Wait && !m.on(lockcluster.FeaturePriorities) || len(r.Locks) > 1 && !m.on(lockcluster.FeatureBatches) ||
+		ofAtlantis := level >= command.LevelReplicas && r.Wait && r.Locks[0].Owner.ID == "" && len(r.Locks[0].Value) > 0
+		return r.Wait && !m.on(lockcluster.FeaturePriorities) || len(r.Locks) > 1 && !ofAtlantis && !m.on(lockcluster.FeatureBatches) ||
 			r.Async && !m.on(lockcluster.FeatureAsync) || r.Session != "" && !m.on(lockcluster.FeatureTimeouts)
 	case lockcluster.Extend, lockcluster.OpenSession:
 		return !m.on(lockcluster.FeatureTimeouts)
@@ -95,6 +100,9 @@ func (m *Model) waitRequest(at Position, req lockcluster.Request) lockcluster.Re
 	case lockcluster.OpenSession:
 		return m.openSession(at, r)
 	case lockcluster.KeepAlive:
+		if r.Ticket != 0 {
+			return m.heartbeat(r)
+		}
 		n := name{r.Namespace, r.Session}
 		s, ok := m.sessions[n]
 		if !ok {
@@ -152,7 +160,12 @@ func (m *Model) ticketEvents(what lockcluster.EventType, t *ticket) {
 }
 
 // keptFrom returns what keeps an owner from a lock that nobody holds.
-func (m *Model) keptFrom(key lockcluster.Key, owner lockcluster.Owner) *lockcluster.Lock {
+func (m *Model) keptFrom(key lockcluster.Key, owner lockcluster.Owner, waits bool) *lockcluster.Lock {
+	n := name{key.Namespace, key.Text()}
+	kept, isKept := m.kept[n]
+	if isKept && kept.Owner.Same(owner) {
+		return nil
+	}
 	var by *lockcluster.Maintenance
 	for i, c := range m.maintenances { // the one that says most about the lock
 		if covers(c, key) && (by == nil || c.Repo != "" && (by.Repo == "" || c.Workspace != "") || by.Repo == "" && c.Workspace != "") {
@@ -165,7 +178,10 @@ func (m *Model) keptFrom(key lockcluster.Key, owner lockcluster.Owner) *lockclus
 			Reason: by.Reason, Priority: lockcluster.PriorityCritical,
 		}
 	}
-	number := m.reserved[name{key.Namespace, key.Text()}]
+	if isKept && (waits || len(m.queue(n)) > 0) {
+		return &kept
+	}
+	number := m.reserved[n]
 	if number == 0 || m.tickets[number-1].owner().Same(owner) {
 		return nil
 	}
@@ -202,12 +218,15 @@ func (m *Model) acquireBatch(at Position, r lockcluster.AcquireBatch) lockcluste
 	case len(holders) == 0:
 		return m.takeAll(at, &t)
 	case !r.Wait:
-		return lockcluster.Result{Status: lockcluster.StatusHeld, Lock: &holders[0], Token: holders[0].Token, Locks: holders}
+		return explained(lockcluster.Result{Status: lockcluster.StatusHeld, Lock: &holders[0], Token: holders[0].Token, Locks: holders})
 	}
 	m.version++
 	t.number = uint64(len(m.tickets)) + 1
 	if r.Timeout > 0 {
 		t.lease = m.nextLease()
+	}
+	if r.Heartbeat > 0 && at.Level >= command.LevelReplicas {
+		t.heartbeat = m.nextLease()
 	}
 	m.tickets = append(m.tickets, t)
 	m.ticketEvents(lockcluster.EventQueued, &t)
@@ -229,7 +248,7 @@ func (m *Model) holders(t *ticket) (holders []lockcluster.Lock) {
 		held, ok := m.locks[t.name(i)]
 		by := &held
 		if !ok {
-			by = m.keptFrom(l.Key, l.Owner)
+			by = m.keptFrom(l.Key, l.Owner, t.Wait)
 		} else if held.Kind != lockcluster.KindDelayed && held.Owner.Same(l.Owner) {
 			by = nil
 		}
@@ -269,10 +288,11 @@ func (m *Model) goOn(at Position, number uint64) {
 	for i, l := range t.Locks {
 		n := t.name(i)
 		held, isHeld := m.locks[n]
+		kept, isKept := m.kept[n]
 		switch {
-		case isHeld && held.Kind != lockcluster.KindDelayed && held.Owner.Same(l.Owner):
+		case isHeld && held.Kind != lockcluster.KindDelayed && held.Owner.Same(l.Owner), isKept && kept.Owner.Same(l.Owner):
 			continue
-		case !isHeld && !m.underMaintenance(l.Key) && (m.reserved[n] == number || m.reserved[n] == 0 && len(m.queue(n)) == 0):
+		case !isHeld && !isKept && !m.underMaintenance(l.Key) && (m.reserved[n] == number || m.reserved[n] == 0 && len(m.queue(n)) == 0):
 			m.reserved[n] = number
 			continue
 		}
@@ -380,7 +400,8 @@ func (m *Model) propagate(at Position) {
 func (m *Model) handOn(at Position, n name) {
 	for {
 		queue := m.queue(n)
-		if _, held := m.locks[n]; held || m.reserved[n] != 0 || len(queue) == 0 {
+		_, kept := m.kept[n]
+		if _, held := m.locks[n]; held || kept || m.reserved[n] != 0 || len(queue) == 0 {
 			return
 		}
 		t := &m.tickets[queue[0]-1]
@@ -408,7 +429,7 @@ func (m *Model) end(at Position, number uint64, res lockcluster.Result) {
 		m.unreserve(t.name(i), number)
 	}
 	m.version++
-	t.lease, t.result = 0, res
+	t.lease, t.heartbeat, t.result = 0, 0, res
 	t.result.Index, t.result.Ticket = at.Index, number
 	switch res.Status {
 	case lockcluster.StatusGranted:

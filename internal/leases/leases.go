@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/fsm/command"
 	"github.com/lockcluster/lockcluster/fsm/state"
 )
 
-// Expiry ends leases, on the node that leads. It counts every TTL on this process's
-// monotonic clock, from the moment the node saw the lease set, or took over:
-// a lease is never shorter than asked, whatever the wall clocks show, and may be
-// longer by a failover. Its requests carry the lease's epoch and the
+// Expiry ends leases, on the node that leads. Every node counts each TTL on its own
+// monotonic clock, from the moment it applied the lease, so a new leader continues the
+// count. A lease is never shorter than asked, whatever the wall clocks show. It is longer
+// by the time without a leader, and a node that restarts counts it in full.
+// Its requests carry the lease's epoch and the
 // term, so that the state ignores them when the lease was renewed meanwhile, or
 // when another node leads. It is safe for concurrent use. Use [New].
 type Expiry struct {
@@ -23,6 +25,9 @@ type Expiry struct {
 
 	mu     sync.Mutex // guards what follows
 	active bool
+	clock  clock
+	// unsure: the leader may have extended any session, not only those that were logged.
+	unsure bool
 	timers map[leaseID]*leaseTimer
 	queue  leaseQueue
 	wake   chan struct{}
@@ -40,6 +45,7 @@ type leaseTimer struct {
 	ttl      time.Duration
 	deadline time.Time
 	ending   bool // its end was asked for: only the state knows whether it goes on
+	logged   bool // set by an entry of the present term
 	pos      int  // in the queue
 }
 
@@ -50,24 +56,20 @@ const retryPause = 200 * time.Millisecond
 // expireTogether bounds how many leases are ended at a time.
 const expireTogether = 512
 
-// New returns an Expiry that does nothing before [Expiry.Run]. end has a request decided, and
+// New returns an Expiry that ends no lease before [Expiry.Run]. end has a request decided, and
 // reports whether the state has ignored it; leases yields every lease of the present state.
 func New(end func(context.Context, lockcluster.Expire) (ignored bool), leases func(func(state.Lease) bool)) *Expiry {
-	return &Expiry{end: end, leases: leases, wake: make(chan struct{}, 1)}
+	return &Expiry{end: end, leases: leases, timers: map[leaseID]*leaseTimer{}, wake: make(chan struct{}, 1)}
 }
 
-// Changed notes the leases that an applied entry has changed. It never blocks, and does
-// nothing on a node that does not lead.
+// Changed notes the leases that an applied entry has changed. It never blocks.
 func (e *Expiry) Changed(changes []state.LeaseChange) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !e.active {
-		return
-	}
-	now := time.Now()
+	now := e.clock.now()
 	for _, c := range changes {
 		if c.Armed {
-			e.armLocked(c.Lease, now)
+			e.armLocked(c.Lease, now).logged = true
 		} else {
 			e.disarmLocked(leaseID{c.Namespace, c.Kind, c.Key})
 		}
@@ -82,7 +84,7 @@ func (e *Expiry) kick() {
 	}
 }
 
-func (e *Expiry) armLocked(l state.Lease, now time.Time) {
+func (e *Expiry) armLocked(l state.Lease, now time.Time) *leaseTimer {
 	id := leaseID{l.Namespace, l.Kind, l.Key}
 	deadline := now.Add(l.TTL)
 	t, ok := e.timers[id]
@@ -95,6 +97,7 @@ func (e *Expiry) armLocked(l state.Lease, now time.Time) {
 		t.epoch, t.ttl, t.deadline, t.ending = l.Epoch, l.TTL, deadline, false
 		heap.Fix(&e.queue, t.pos)
 	}
+	return t
 }
 
 func (e *Expiry) disarmLocked(id leaseID) {
@@ -104,41 +107,62 @@ func (e *Expiry) disarmLocked(id leaseID) {
 	}
 }
 
-// Extend counts a lease in full from now on, without a change of the state. It reports false if
-// only the state can tell whether the lease goes on: this node does not lead, there is none, or its end
-// is being decided. The caller has made sure, since the request to extend it came, that the node leads: a
-// later leader counts the lease in full from a later moment.
+// Extend counts a session in full from now on, without a change of the state. It reports false if
+// the log must decide: this node does not lead, there is no such session, its end is being decided, or no
+// entry of this term has renewed it, which [Expiry.BeginTerm] relies on. The caller has made sure, since the
+// request to extend it came, that the node leads: a later leader counts the session in full from a later moment.
 func (e *Expiry) Extend(namespace string, kind lockcluster.RecordKind, key string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	t, ok := e.timers[leaseID{namespace, kind, key}]
-	if !ok || t.ending {
+	if !ok || !e.active || t.ending || !t.logged || kind != lockcluster.RecordSession {
 		return false
 	}
-	t.deadline = time.Now().Add(t.ttl)
+	t.deadline = e.clock.now().Add(t.ttl)
 	heap.Fix(&e.queue, t.pos)
 	return true
+}
+
+// BeginTerm is called for the first entry of a term, with its level, before [Expiry.Changed]. It counts in full the
+// sessions that the previous leader may have extended outside the log; all other leases keep their elapsed time.
+func (e *Expiry) BeginTerm(level int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	now := e.clock.now()
+	for _, t := range e.queue {
+		if t.id.kind == lockcluster.RecordSession && (t.logged || e.unsure) {
+			t.deadline = now.Add(t.ttl)
+		}
+		t.logged = false
+	}
+	heap.Init(&e.queue)
+	e.unsure = level < command.LevelReplicas // a leader of an earlier version logs no first keep-alive
+}
+
+// Pause stops or resumes the count. It stops while no leader is known, because no holder can renew then.
+func (e *Expiry) Pause(paused bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.clock.pause(paused)
 }
 
 // Rescan counts all leases anew, after the state was replaced.
 func (e *Expiry) Rescan() {
 	e.mu.Lock()
-	e.timers, e.queue = map[leaseID]*leaseTimer{}, nil
+	e.timers, e.queue, e.unsure = map[leaseID]*leaseTimer{}, nil, true
 	e.mu.Unlock()
 	e.armAll()
 }
 
-// armAll counts every lease of the present state in full, unless a later
-// change of it was seen already. It stops when the node does not lead.
+// armAll counts in full every lease of the present state that has no timer yet.
 func (e *Expiry) armAll() {
-	now := time.Now()
 	e.leases(func(l state.Lease) bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		if e.active {
-			e.armLocked(l, now)
+		if t, ok := e.timers[leaseID{l.Namespace, l.Kind, l.Key}]; !ok || t.epoch < l.Epoch {
+			e.armLocked(l, e.clock.now())
 		}
-		return e.active
+		return true
 	})
 	e.kick()
 }
@@ -147,11 +171,11 @@ func (e *Expiry) armAll() {
 // committed before term.
 func (e *Expiry) Run(ctx context.Context, term uint64) {
 	e.mu.Lock()
-	e.active, e.timers, e.queue = true, map[leaseID]*leaseTimer{}, nil
+	e.active = true
 	e.mu.Unlock()
 	defer func() {
 		e.mu.Lock()
-		e.active, e.timers, e.queue = false, nil, nil
+		e.active = false
 		e.mu.Unlock()
 	}()
 	e.armAll()
@@ -164,7 +188,7 @@ func (e *Expiry) Run(ctx context.Context, term uint64) {
 		case <-ctx.Done():
 			return
 		}
-		due, next := e.due(time.Now())
+		due, next := e.due()
 		if len(due) > 0 {
 			e.expire(ctx, term, due)
 			next = 0 // look again
@@ -184,9 +208,10 @@ func (e *Expiry) Leads() bool {
 // due returns the leases that have run out, and how long until the next does.
 // A lease that is handed out is looked at again after retryPause, unless its
 // end was applied by then.
-func (e *Expiry) due(now time.Time) (due []leaseTimer, next time.Duration) {
+func (e *Expiry) due() (due []leaseTimer, next time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	now := e.clock.now()
 	for len(e.queue) > 0 && len(due) < expireTogether {
 		t := e.queue[0]
 		if wait := t.deadline.Sub(now); wait > 0 {

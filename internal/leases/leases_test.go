@@ -14,6 +14,7 @@ import (
 func TestLeadershipEndsDuringRescan(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	started, ended := make(chan struct{}), make(chan struct{})
+	session := state.Lease{Namespace: "default", Kind: lockcluster.RecordSession, Key: "a", TTL: time.Hour, Epoch: 1}
 	scans := 0 // the first one is of Run
 	e := leases.New(func(context.Context, lockcluster.Expire) bool { return false }, func(yield func(state.Lease) bool) {
 		if scans++; scans == 1 {
@@ -22,9 +23,7 @@ func TestLeadershipEndsDuringRescan(t *testing.T) {
 		}
 		cancel()
 		<-ended
-		if yield(state.Lease{Namespace: "default", Kind: lockcluster.RecordLock, Key: "a", TTL: time.Hour, Epoch: 1}) {
-			t.Error("the leases are counted on a node that does not lead")
-		}
+		yield(session)
 	})
 	go func() {
 		defer close(ended)
@@ -32,7 +31,8 @@ func TestLeadershipEndsDuringRescan(t *testing.T) {
 	}()
 	<-started
 	e.Rescan()
-	if e.Extend("default", lockcluster.RecordLock, "a") {
+	e.Changed([]state.LeaseChange{{Lease: session, Armed: true}})
+	if e.Extend("default", lockcluster.RecordSession, "a") {
 		t.Error("a node that does not lead has extended a lease")
 	}
 }

@@ -2,6 +2,7 @@
 package tickets
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"sync"
@@ -36,7 +37,7 @@ func Look(r state.Reader, namespace string, number uint64) (lockcluster.Result, 
 	case t.Result.Status != 0:
 		return t.Result, nil
 	}
-	return lockcluster.Result{Status: lockcluster.StatusWaiting, Ticket: number, Lock: state.GetLock(r, namespace, t.WaitsFor)}, t
+	return lockcluster.Result{Status: lockcluster.StatusWaiting, Ticket: number, Lock: cmp.Or(state.GetLock(r, namespace, t.WaitsFor), state.GetKept(r, namespace, t.WaitsFor))}, t
 }
 
 // sinceGranted returns the result of a request that was granted, with what has become of its locks.

@@ -1080,6 +1080,7 @@ type Release struct {
 	Pull          int64                  `protobuf:"varint,4,opt,name=pull,proto3" json:"pull,omitempty"`
 	Token         *Token                 `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`
 	Revision      uint64                 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
+	KeepNs        int64                  `protobuf:"varint,7,opt,name=keep_ns,json=keepNs,proto3" json:"keep_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1152,6 +1153,13 @@ func (x *Release) GetToken() *Token {
 func (x *Release) GetRevision() uint64 {
 	if x != nil {
 		return x.Revision
+	}
+	return 0
+}
+
+func (x *Release) GetKeepNs() int64 {
+	if x != nil {
+		return x.KeepNs
 	}
 	return 0
 }
@@ -2799,6 +2807,7 @@ type AcquireBatch struct {
 	TimeoutNs     int64                  `protobuf:"varint,4,opt,name=timeout_ns,json=timeoutNs,proto3" json:"timeout_ns,omitempty"`
 	Session       string                 `protobuf:"bytes,5,opt,name=session,proto3" json:"session,omitempty"`
 	Reason        []byte                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	HeartbeatNs   int64                  `protobuf:"varint,7,opt,name=heartbeat_ns,json=heartbeatNs,proto3" json:"heartbeat_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2873,6 +2882,13 @@ func (x *AcquireBatch) GetReason() []byte {
 		return x.Reason
 	}
 	return nil
+}
+
+func (x *AcquireBatch) GetHeartbeatNs() int64 {
+	if x != nil {
+		return x.HeartbeatNs
+	}
+	return 0
 }
 
 type CancelWait struct {
@@ -3107,6 +3123,7 @@ type KeepAlive struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Session       string                 `protobuf:"bytes,2,opt,name=session,proto3" json:"session,omitempty"`
+	Ticket        uint64                 `protobuf:"varint,3,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3153,6 +3170,13 @@ func (x *KeepAlive) GetSession() string {
 		return x.Session
 	}
 	return ""
+}
+
+func (x *KeepAlive) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
+	}
+	return 0
 }
 
 type CloseSession struct {
@@ -3292,6 +3316,7 @@ type SetMaintenance struct {
 	Reason        []byte                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	Since         *Instant               `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`
 	End           bool                   `protobuf:"varint,7,opt,name=end,proto3" json:"end,omitempty"`
+	Freeze        bool                   `protobuf:"varint,8,opt,name=freeze,proto3" json:"freeze,omitempty"` // level 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3371,6 +3396,13 @@ func (x *SetMaintenance) GetSince() *Instant {
 func (x *SetMaintenance) GetEnd() bool {
 	if x != nil {
 		return x.End
+	}
+	return false
+}
+
+func (x *SetMaintenance) GetFreeze() bool {
+	if x != nil {
+		return x.Freeze
 	}
 	return false
 }
@@ -3957,17 +3989,20 @@ func (x *Document) GetAssignment() *Assignment {
 }
 
 type Result struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Status        uint32                 `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"`
-	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
-	Lock          *Lock                  `protobuf:"bytes,3,opt,name=lock,proto3" json:"lock,omitempty"`
-	Locks         []*Lock                `protobuf:"bytes,4,rep,name=locks,proto3" json:"locks,omitempty"`
-	CommandLock   *CommandLock           `protobuf:"bytes,5,opt,name=command_lock,json=commandLock,proto3" json:"command_lock,omitempty"`
-	Document      *Document              `protobuf:"bytes,6,opt,name=document,proto3" json:"document,omitempty"`
-	Token         *Token                 `protobuf:"bytes,7,opt,name=token,proto3" json:"token,omitempty"`
-	Text          []byte                 `protobuf:"bytes,8,opt,name=text,proto3" json:"text,omitempty"`
-	Results       []*Result              `protobuf:"bytes,9,rep,name=results,proto3" json:"results,omitempty"`
-	Ticket        uint64                 `protobuf:"varint,10,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Status      uint32                 `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"`
+	Index       uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	Lock        *Lock                  `protobuf:"bytes,3,opt,name=lock,proto3" json:"lock,omitempty"`
+	Locks       []*Lock                `protobuf:"bytes,4,rep,name=locks,proto3" json:"locks,omitempty"`
+	CommandLock *CommandLock           `protobuf:"bytes,5,opt,name=command_lock,json=commandLock,proto3" json:"command_lock,omitempty"`
+	Document    *Document              `protobuf:"bytes,6,opt,name=document,proto3" json:"document,omitempty"`
+	Token       *Token                 `protobuf:"bytes,7,opt,name=token,proto3" json:"token,omitempty"`
+	Text        []byte                 `protobuf:"bytes,8,opt,name=text,proto3" json:"text,omitempty"`
+	Results     []*Result              `protobuf:"bytes,9,rep,name=results,proto3" json:"results,omitempty"`
+	Ticket      uint64                 `protobuf:"varint,10,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	// A result with a code has no text.
+	Code          []byte   `protobuf:"bytes,11,opt,name=code,proto3" json:"code,omitempty"`
+	Args          [][]byte `protobuf:"bytes,12,rep,name=args,proto3" json:"args,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4072,6 +4107,20 @@ func (x *Result) GetTicket() uint64 {
 	return 0
 }
 
+func (x *Result) GetCode() []byte {
+	if x != nil {
+		return x.Code
+	}
+	return nil
+}
+
+func (x *Result) GetArgs() [][]byte {
+	if x != nil {
+		return x.Args
+	}
+	return nil
+}
+
 var File_fsm_command_command_proto protoreflect.FileDescriptor
 
 const file_fsm_command_command_proto_rawDesc = "" +
@@ -4157,14 +4206,15 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x05value\x18\a \x01(\fR\x05value\"I\n" +
 	"\aInstant\x12\x17\n" +
 	"\aunix_ns\x18\x01 \x01(\x03R\x06unixNs\x12%\n" +
-	"\x0eoffset_seconds\x18\x02 \x01(\x05R\roffsetSeconds\"\xcd\x01\n" +
+	"\x0eoffset_seconds\x18\x02 \x01(\x05R\roffsetSeconds\"\xe6\x01\n" +
 	"\aRelease\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\fR\x04text\x12/\n" +
 	"\x05owner\x18\x03 \x01(\v2\x19.lockcluster.log.v1.OwnerR\x05owner\x12\x12\n" +
 	"\x04pull\x18\x04 \x01(\x03R\x04pull\x12/\n" +
 	"\x05token\x18\x05 \x01(\v2\x19.lockcluster.log.v1.TokenR\x05token\x12\x1a\n" +
-	"\brevision\x18\x06 \x01(\x04R\brevision\"\xa1\x01\n" +
+	"\brevision\x18\x06 \x01(\x04R\brevision\x12\x17\n" +
+	"\akeep_ns\x18\a \x01(\x03R\x06keepNs\"\xa1\x01\n" +
 	"\rReleaseByPull\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04repo\x18\x02 \x01(\fR\x04repo\x12\x12\n" +
@@ -4298,7 +4348,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aResolve\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\x04R\x06digest\x120\n" +
-	"\x05found\x18\x03 \x01(\v2\x1a.lockcluster.log.v1.ResultR\x05found\"\xbc\x01\n" +
+	"\x05found\x18\x03 \x01(\v2\x1a.lockcluster.log.v1.ResultR\x05found\"\xdf\x01\n" +
 	"\fAcquireBatch\x121\n" +
 	"\x05locks\x18\x01 \x03(\v2\x1b.lockcluster.log.v1.AcquireR\x05locks\x12\x12\n" +
 	"\x04wait\x18\x02 \x01(\bR\x04wait\x12\x14\n" +
@@ -4306,7 +4356,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\n" +
 	"timeout_ns\x18\x04 \x01(\x03R\ttimeoutNs\x12\x18\n" +
 	"\asession\x18\x05 \x01(\tR\asession\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\fR\x06reason\"s\n" +
+	"\x06reason\x18\x06 \x01(\fR\x06reason\x12!\n" +
+	"\fheartbeat_ns\x18\a \x01(\x03R\vheartbeatNs\"s\n" +
 	"\n" +
 	"CancelWait\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
@@ -4325,10 +4376,11 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\asession\x18\x02 \x01(\tR\asession\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12\x15\n" +
 	"\x06ttl_ns\x18\x04 \x01(\x03R\x05ttlNs\x12\"\n" +
-	"\rlock_delay_ns\x18\x05 \x01(\x03R\vlockDelayNs\"C\n" +
+	"\rlock_delay_ns\x18\x05 \x01(\x03R\vlockDelayNs\"[\n" +
 	"\tKeepAlive\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
-	"\asession\x18\x02 \x01(\tR\asession\"F\n" +
+	"\asession\x18\x02 \x01(\tR\asession\x12\x16\n" +
+	"\x06ticket\x18\x03 \x01(\x04R\x06ticket\"F\n" +
 	"\fCloseSession\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\asession\x18\x02 \x01(\tR\asession\"\x9f\x01\n" +
@@ -4337,7 +4389,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x04text\x18\x02 \x01(\fR\x04text\x12/\n" +
 	"\x05token\x18\x03 \x01(\v2\x19.lockcluster.log.v1.TokenR\x05token\x12\x14\n" +
 	"\x05actor\x18\x04 \x01(\fR\x05actor\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\fR\x06reason\"\xd3\x01\n" +
+	"\x06reason\x18\x05 \x01(\fR\x06reason\"\xeb\x01\n" +
 	"\x0eSetMaintenance\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04repo\x18\x02 \x01(\fR\x04repo\x12\x1c\n" +
@@ -4345,7 +4397,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x05actor\x18\x04 \x01(\fR\x05actor\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\fR\x06reason\x121\n" +
 	"\x05since\x18\x06 \x01(\v2\x1b.lockcluster.log.v1.InstantR\x05since\x12\x10\n" +
-	"\x03end\x18\a \x01(\bR\x03end\"\x9d\x01\n" +
+	"\x03end\x18\a \x01(\bR\x03end\x12\x16\n" +
+	"\x06freeze\x18\b \x01(\bR\x06freeze\"\x9d\x01\n" +
 	"\aPutUser\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x1c\n" +
 	"\tcondition\x18\x02 \x01(\rR\tcondition\x12\x12\n" +
@@ -4408,7 +4461,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\brevision\x18\a \x01(\x04R\brevision\x12>\n" +
 	"\n" +
 	"assignment\x18\b \x01(\v2\x1e.lockcluster.log.v1.AssignmentR\n" +
-	"assignment\"\xa5\x03\n" +
+	"assignment\"\xcd\x03\n" +
 	"\x06Result\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12,\n" +
@@ -4420,7 +4473,9 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x04text\x18\b \x01(\fR\x04text\x124\n" +
 	"\aresults\x18\t \x03(\v2\x1a.lockcluster.log.v1.ResultR\aresults\x12\x16\n" +
 	"\x06ticket\x18\n" +
-	" \x01(\x04R\x06ticketB6Z4github.com/lockcluster/lockcluster/fsm/command/logpbb\x06proto3"
+	" \x01(\x04R\x06ticket\x12\x12\n" +
+	"\x04code\x18\v \x01(\fR\x04code\x12\x12\n" +
+	"\x04args\x18\f \x03(\fR\x04argsB6Z4github.com/lockcluster/lockcluster/fsm/command/logpbb\x06proto3"
 
 var (
 	file_fsm_command_command_proto_rawDescOnce sync.Once

@@ -635,7 +635,9 @@ type MetaRecord struct {
 	Queues       uint64 `protobuf:"varint,8,opt,name=queues,proto3" json:"queues,omitempty"`
 	Maintenances uint64 `protobuf:"varint,9,opt,name=maintenances,proto3" json:"maintenances,omitempty"`
 	// The features that the settings turn on, a bit for each.
-	Features      uint64 `protobuf:"varint,10,opt,name=features,proto3" json:"features,omitempty"`
+	Features uint64 `protobuf:"varint,10,opt,name=features,proto3" json:"features,omitempty"`
+	// Locks that are kept for their previous holders.
+	Kept          uint64 `protobuf:"varint,11,opt,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -736,6 +738,13 @@ func (x *MetaRecord) GetMaintenances() uint64 {
 func (x *MetaRecord) GetFeatures() uint64 {
 	if x != nil {
 		return x.Features
+	}
+	return 0
+}
+
+func (x *MetaRecord) GetKept() uint64 {
+	if x != nil {
+		return x.Kept
 	}
 	return 0
 }
@@ -1419,6 +1428,7 @@ type MaintenanceRecord struct {
 	Actor         []byte                 `protobuf:"bytes,1,opt,name=actor,proto3" json:"actor,omitempty"`
 	Reason        []byte                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	SinceUnixMs   int64                  `protobuf:"varint,3,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	Freeze        bool                   `protobuf:"varint,4,opt,name=freeze,proto3" json:"freeze,omitempty"` // level 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1472,6 +1482,13 @@ func (x *MaintenanceRecord) GetSinceUnixMs() int64 {
 		return x.SinceUnixMs
 	}
 	return 0
+}
+
+func (x *MaintenanceRecord) GetFreeze() bool {
+	if x != nil {
+		return x.Freeze
+	}
+	return false
 }
 
 // WaitMetaRecord is the counters of sessions, queues and events.
@@ -1931,7 +1948,7 @@ const file_fsm_state_record_proto_rawDesc = "" +
 	"\thttp_addr\x18\x03 \x01(\tR\bhttpAddr\x12\x1b\n" +
 	"\tresp_addr\x18\x04 \x01(\tR\brespAddr\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\tR\aversion\x12#\n" +
-	"\rfeature_level\x18\x06 \x01(\x04R\ffeatureLevel\"\xc4\x02\n" +
+	"\rfeature_level\x18\x06 \x01(\x04R\ffeatureLevel\"\xd8\x02\n" +
 	"\n" +
 	"MetaRecord\x12\x1f\n" +
 	"\vtoken_epoch\x18\x01 \x01(\x04R\n" +
@@ -1945,7 +1962,8 @@ const file_fsm_state_record_proto_rawDesc = "" +
 	"\x06queues\x18\b \x01(\x04R\x06queues\x12\"\n" +
 	"\fmaintenances\x18\t \x01(\x04R\fmaintenances\x12\x1a\n" +
 	"\bfeatures\x18\n" +
-	" \x01(\x04R\bfeatures\"\xa5\x01\n" +
+	" \x01(\x04R\bfeatures\x12\x12\n" +
+	"\x04kept\x18\v \x01(\x04R\x04kept\"\xa5\x01\n" +
 	"\x11RequestMetaRecord\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x1d\n" +
 	"\n" +
@@ -2008,11 +2026,12 @@ const file_fsm_state_record_proto_rawDesc = "" +
 	"\x06ttl_ns\x18\x02 \x01(\x03R\x05ttlNs\x12\"\n" +
 	"\rlock_delay_ns\x18\x03 \x01(\x03R\vlockDelayNs\x12$\n" +
 	"\x0eopened_unix_ms\x18\x04 \x01(\x03R\fopenedUnixMs\x12\x14\n" +
-	"\x05items\x18\x05 \x01(\x04R\x05items\"e\n" +
+	"\x05items\x18\x05 \x01(\x04R\x05items\"}\n" +
 	"\x11MaintenanceRecord\x12\x14\n" +
 	"\x05actor\x18\x01 \x01(\fR\x05actor\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\x12\"\n" +
-	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\"\xbb\x02\n" +
+	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
+	"\x06freeze\x18\x04 \x01(\bR\x06freeze\"\xbb\x02\n" +
 	"\x0eWaitMetaRecord\x12\x1f\n" +
 	"\vlast_ticket\x18\x01 \x01(\x04R\n" +
 	"lastTicket\x12\x18\n" +
