@@ -232,6 +232,7 @@ func TestPlainAndEncryptedNodesTalk(t *testing.T) {
 // A key is exchanged without a moment in which two nodes cannot talk, and who only has the old one is
 // cut off when it goes, open connections included.
 func TestKeyIsExchanged(t *testing.T) {
+	testutil.Long(t)
 	before, after := NewKey(), NewKey()
 	file := newFile(t, before)
 	var log testutil.Log

@@ -12,8 +12,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +20,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/internal/userfile"
 )
 
 // filesPause is between two looks at whether the files have changed. A look reads them: they are
@@ -36,6 +35,8 @@ type Options struct {
 	// CertFile and PrivateKeyFile, if given, are what clients are shown in place of a certificate of
 	// the cluster's own authority.
 	CertFile, PrivateKeyFile string
+	// Advertised are the hosts to which the cluster sends clients of this node. CertFile should name them.
+	Advertised []string
 	// Plain is for the time in which a cluster learns to encrypt: connections without TLS are
 	// accepted, and made to nodes that know no TLS.
 	Plain bool
@@ -55,8 +56,9 @@ type Certificates struct {
 	denials denials // handshakes that clients have ended
 
 	mu      sync.Mutex // guards what follows
-	files   [3][]byte
-	problem string // of the files, was logged
+	problem string     // of the files, was logged
+	// The contents of the files that are in use.
+	keyFile, certFile, privateKeyFile []byte
 }
 
 // trust is what follows from the files. It does not change.
@@ -65,8 +67,9 @@ type trust struct {
 	roots       *x509.CertPool     // all of them
 	own         *tls.Certificate   // for nodes and administrators
 	issued      []*tls.Certificate // own, and the same by the other authorities, for who does not know the first
-	clients     *tls.Certificate   // for everybody else; nil: own
-	expires     time.Time          // of clients; zero: never
+	clients     *served            // for everybody else; nil: own, or one of byName
+
+	byName map[string]*tls.Certificate // own with a single DNS name, by that name
 }
 
 // Open reads the files.
@@ -81,48 +84,56 @@ func Open(o Options) (*Certificates, error) {
 	return c, nil
 }
 
-// load reads the files, and changes nothing if they are as before or cannot be used.
+// load reads the files, and keeps what is in use for those that cannot be used. The cluster key
+// and the certificate for clients are independent: a bad certificate must not block a key rotation.
 func (c *Certificates) load() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var files [3][]byte
-	for i, path := range []string{c.o.KeyFile, c.o.CertFile, c.o.PrivateKeyFile} {
-		if path == "" {
-			continue
-		}
-		b, err := readFile(path)
-		if err != nil {
-			return err
-		}
-		files[i] = b
+	before := c.now.Load()
+	t, keyErr := c.loadKeys(before)
+	if t == nil {
+		return keyErr
 	}
-	if c.now.Load() != nil && bytes.Equal(files[0], c.files[0]) && bytes.Equal(files[1], c.files[1]) && bytes.Equal(files[2], c.files[2]) {
-		return nil
+	var inUse, clients *served
+	var certErr error
+	if before != nil {
+		inUse = before.clients
 	}
-	keys, err := parseKeys(files[0])
+	if c.o.CertFile != "" {
+		clients, certErr = c.loadServed(inUse)
+	}
+	if t != before || clients != inUse {
+		changed := *t
+		changed.clients = clients
+		c.now.Store(&changed)
+	}
+	return errors.Join(keyErr, certErr)
+}
+
+// loadKeys reads the key file. It returns inUse if the file is unchanged, or unusable.
+func (c *Certificates) loadKeys(inUse *trust) (*trust, error) {
+	if inUse != nil && userfile.ReadsOnce(c.o.KeyFile) { // opening a named pipe again would block
+		return inUse, nil
+	}
+	text, err := readFile(c.o.KeyFile)
+	if err != nil || inUse != nil && bytes.Equal(text, c.keyFile) {
+		return inUse, err
+	}
+	keys, err := parseKeys(text)
 	if err != nil {
-		return fmt.Errorf("cluster key file %s: %w", c.o.KeyFile, err)
+		return inUse, fmt.Errorf("cluster key file %s: %w", c.o.KeyFile, err)
 	}
 	t, err := newTrust(keys, c.o.Node, c.o.Hosts)
 	if err != nil {
-		return err
+		return inUse, err
 	}
-	if c.o.CertFile != "" {
-		if err := t.setClients(files[1], files[2]); err != nil {
-			return fmt.Errorf("certificate %s with private key %s: %w: give a certificate and the key that belongs to it, both in PEM", c.o.CertFile, c.o.PrivateKeyFile, err)
-		}
-	}
-	if before := c.now.Load(); before != nil && bytes.Equal(files[0], c.files[0]) {
-		t.authorities, t.roots, t.own, t.issued = before.authorities, before.roots, before.own, before.issued
-	}
-	c.files = files
-	c.now.Store(t)
-	return nil
+	c.keyFile = text
+	return t, nil
 }
 
 // readFile reads a file with a key or a certificate. Its error says what to do.
 func readFile(path string) ([]byte, error) {
-	b, err := os.ReadFile(filepath.Clean(path))
+	b, err := userfile.ReadText(path)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fmt.Errorf("read %s: %w: make the file readable for the user that runs lockcluster", path, fs.ErrPermission)
@@ -136,14 +147,8 @@ func readFile(path string) ([]byte, error) {
 	return b, nil
 }
 
-// Exposed returns a warning if others than its owner may read or change a file with a secret, else an empty text.
-func Exposed(path string) string {
-	info, err := os.Stat(path)
-	if err != nil || !info.Mode().IsRegular() || info.Mode().Perm()&0o077 == 0 {
-		return ""
-	}
-	return fmt.Sprintf("others may read %s, which is secret: chmod 600 %[1]s", path)
-}
+// Exposed returns a warning if the mode of a file with a secret gives too much access, else an empty text.
+func Exposed(path string) string { return userfile.Exposed(path) }
 
 func newTrust(keys []Key, node string, hosts []string) (*trust, error) {
 	t := &trust{roots: x509.NewCertPool()}
@@ -163,7 +168,9 @@ func newTrust(keys []Key, node string, hosts []string) (*trust, error) {
 		t.issued = append(t.issued, cert)
 	}
 	t.own = t.issued[0]
-	return t, nil
+	var err error
+	t.byName, err = t.authorities[0].issueByName(node, hosts)
+	return t, err
 }
 
 // known returns the certificate by which the server that asks for one knows this process.
@@ -176,16 +183,6 @@ func (t *trust) known(request *tls.CertificateRequestInfo) *tls.Certificate {
 	return t.own
 }
 
-// setClients sets what clients are shown.
-func (t *trust) setClients(cert, key []byte) error {
-	pair, err := tls.X509KeyPair(cert, key)
-	if err != nil {
-		return err
-	}
-	t.clients, t.expires = &pair, pair.Leaf.NotAfter
-	return nil
-}
-
 // current returns what counts now. Files that cannot be used change nothing, and are logged once.
 func (c *Certificates) current() *trust {
 	now, last := int64(time.Since(c.started)), c.looked.Load()
@@ -195,18 +192,18 @@ func (c *Certificates) current() *trust {
 	before, err := c.now.Load(), c.load()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch after := c.now.Load(); {
-	case err != nil && err.Error() != c.problem:
-		c.problem = err.Error()
-		c.o.Logger.Warn("certificate files cannot be used, so those of before stay in use", "err", err)
-	case err == nil && after != before:
+	if after := c.now.Load(); after != before {
 		c.o.Logger.Info("certificate files have changed and are in use", "keys", len(after.authorities))
 		if after.own != before.own && c.o.Renewed != nil {
 			c.o.Renewed()
 		}
-		fallthrough
+	}
+	switch {
 	case err == nil:
 		c.problem = ""
+	case err.Error() != c.problem:
+		c.problem = err.Error()
+		c.o.Logger.Warn("certificate files cannot be used, so those of before stay in use", "err", err)
 	}
 	return c.now.Load()
 }
@@ -228,8 +225,13 @@ func (c *Certificates) CAs() (pem []byte) {
 	return pem
 }
 
-// Expires returns when the certificate that clients are shown ends, the zero time if it does not.
-func (c *Certificates) Expires() time.Time { return c.current().expires }
+// Expires returns when the certificate that clients are shown, or one of its issuers, expires; the zero time if it does not.
+func (c *Certificates) Expires() time.Time {
+	if s := c.current().clients; s != nil {
+		return s.expires()
+	}
+	return time.Time{}
+}
 
 // issuer returns the authority that has signed a certificate, nil if none of them has. Whom the certificate names as its
 // issuer proves nothing.
@@ -270,7 +272,9 @@ func (c *Certificates) serverConfig(clients tls.ClientAuthType, protocols []stri
 			case hello.ServerName == nodeName:
 				cfg.MinVersion = tls.VersionTLS13
 			case t.clients != nil:
-				cfg.Certificates = []tls.Certificate{*t.clients}
+				cfg.Certificates = []tls.Certificate{t.clients.Certificate}
+			default:
+				cfg.Certificates = []tls.Certificate{*t.forName(hello.ServerName)}
 			}
 			return cfg, nil
 		},
@@ -313,8 +317,8 @@ func verifyNode(s tls.ConnectionState, roots *x509.CertPool) error {
 // reached at: such an authority signs for nobody else. Any other authority signs for others, too, so the certificate
 // has to name the host that was dialled, by ServerName: whoever dials sets it, as net/http, go-redis and rpc/client do.
 func ClientConfig(cas []byte) (*tls.Config, error) {
-	roots, count, ofKeys := x509.NewCertPool(), 0, 0
-	for block, rest := pem.Decode(cas); block != nil; block, rest = pem.Decode(rest) {
+	roots, anyName, count, ofKeys := x509.NewCertPool(), x509.NewCertPool(), 0, 0
+	for block, rest := pem.Decode(userfile.Text(cas)); block != nil; block, rest = pem.Decode(rest) {
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			continue // a private key, for example
@@ -323,15 +327,18 @@ func ClientConfig(cas []byte) (*tls.Config, error) {
 		count++
 		if followsFromKey(cert) {
 			ofKeys++
+			unconstrained := *cert // name constraints are for trust stores that serve other hosts, too
+			unconstrained.PermittedDNSDomains, unconstrained.ExcludedIPRanges = nil, nil
+			anyName.AddCert(&unconstrained)
 		}
 	}
 	if count == 0 {
-		return nil, errors.New("there is no certificate in it: want what \"lockcluster tls ca\" prints")
+		return nil, errors.New("there is no certificate in it: want what \"lockcluster tls ca\" prints, or your CA's certificate in PEM; " + convertAdvice)
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"}, RootCAs: roots}
 	if ofKeys == count {
 		config.InsecureSkipVerify = true // VerifyConnection verifies
-		config.VerifyConnection = func(s tls.ConnectionState) error { return verifyNode(s, roots) }
+		config.VerifyConnection = func(s tls.ConnectionState) error { return verifyNode(s, anyName) }
 	}
 	return config, nil
 }
@@ -385,8 +392,12 @@ func (c *Certificates) refused(client net.Conn, err error) {
 		return
 	}
 	if left, ok := c.denials.enter(time.Now()); ok {
+		advice := "give it what \"lockcluster tls ca\" prints; an Atlantis reads that when it starts. It must connect to a name in --tls-names, and in --name of that command if given"
+		if s := c.current().clients; s != nil {
+			advice = s.advice()
+		}
 		c.o.Logger.Warn("client does not know the certificate of this node, and has gone", "from", client.RemoteAddr(), "err", err, "not_logged_before", left,
-			"advice", "give it what \"lockcluster tls ca\" prints; an Atlantis reads that when it starts. A node that is refused has another cluster key")
+			"advice", advice+". A node that is refused has another cluster key")
 	}
 }
 

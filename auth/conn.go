@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/lockcluster/lockcluster/internal/plainport"
 )
 
 // Conn is a connection of which it is known who is at the other end. The handshake of an accepted
@@ -78,10 +80,6 @@ var (
 	errGone  = errors.New("the key by which one end knows the other is not in use any more")
 )
 
-// firstOfTLS is the first byte of a TLS connection: a handshake record (RFC 8446, 5.1). No
-// protocol of ours begins with it.
-const firstOfTLS = 0x16
-
 // Handshake finds out who is at the other end. Read and Write do it by themselves.
 func (c *Conn) Handshake() error {
 	c.once.Do(func() { c.err = c.handshake() })
@@ -94,7 +92,7 @@ func (c *Conn) handshake() error {
 		return err
 	}
 	begun := &begunConn{Conn: c.Conn, first: first}
-	if first[0] == firstOfTLS {
+	if first[0] == plainport.FirstOfTLS {
 		secured, before := tls.Server(begun, c.config), c.certs.current()
 		if err := secured.Handshake(); err != nil {
 			c.certs.refused(c.Conn, err)

@@ -38,6 +38,10 @@ const Everywhere = "*"
 // May reports why somebody may not do what takes a role in a namespace, or [Everywhere]; an empty one
 // is for what concerns none. The error wraps [lockcluster.ErrDenied].
 func (i *Identity) May(role lockcluster.Role, namespace string) error {
+	namespace, isAgent := lockcluster.BaseNamespace(namespace)
+	if isAgent { // it holds webhook bodies
+		role = max(role, lockcluster.RoleClient)
+	}
 	switch {
 	case i.Role < role && role == lockcluster.RoleNode:
 		return fmt.Errorf("%w: only nodes of this cluster may call this", lockcluster.ErrDenied)

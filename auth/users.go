@@ -6,11 +6,13 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/fsm/command"
+	"github.com/lockcluster/lockcluster/internal/userfile"
 )
 
 // tokenPrefix begins each token that we make, so that searches for leaked secrets find it.
@@ -89,19 +91,34 @@ func (u *Users) Open() bool { return u.open }
 // Proof is what somebody has shown: a token, a certificate, or nothing.
 type Proof struct {
 	hash   [lockcluster.TokenHashSize]byte
+	bare   [lockcluster.TokenHashSize]byte // of the token without what its file has added
 	tokens bool
 	who    *Identity // by certificate
 }
 
-// TokenProof is the proof of who shows a token.
-func TokenProof(token string) Proof { return Proof{hash: HashToken(token), tokens: true} }
+// TokenProof is the proof of who shows a token. The unchanged content of a token's file counts as the token.
+func TokenProof(token string) Proof {
+	hash := HashToken(token)
+	p, bare := Proof{hash: hash, bare: hash, tokens: true}, userfile.TrimSecret(token)
+	if ours := strings.TrimSpace(bare); strings.HasPrefix(ours, tokenPrefix) { // a password may end with a space
+		bare = ours
+	}
+	if bare != token {
+		p.bare = HashToken(bare)
+	}
+	return p
+}
 
 // Identify returns who has shown a proof, as of now: a user that was removed is nobody. The error wraps
 // [lockcluster.ErrUnauthenticated].
 func (u *Users) Identify(p *Proof) (*Identity, error) {
 	switch {
 	case p.tokens:
-		if who := (*u.known.Load())[p.hash]; who != nil {
+		known := *u.known.Load()
+		if who := known[p.hash]; who != nil {
+			return who, nil
+		}
+		if who := known[p.bare]; who != nil {
 			return who, nil
 		}
 		return nil, errUnknownToken

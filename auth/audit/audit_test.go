@@ -457,6 +457,7 @@ func TestFollow(t *testing.T) {
 
 // Who follows a log that cannot be written gets an error, whether it failed before the call or after: another node has what comes.
 func TestFollowALogThatCannotBeWritten(t *testing.T) {
+	testutil.Long(t)
 	l := open(t, t.TempDir())
 	defer l.Close()
 	add(l, 1)

@@ -44,6 +44,9 @@ func recordsOf(index uint64, at time.Time, commands []command.Command, results, 
 			if res.Status == lockcluster.StatusNotActive {
 				continue // it is decided later, or elsewhere
 			}
+			if _, order := c.Request.(lockcluster.PutDocument); !order && command.IsBookkeeping(c.Request) {
+				continue // agents write in transactions; an operator's order is a plain put
+			}
 			seen[id] = !id.IsZero()
 			*r = lockcluster.AuditRecord{Index: index, Time: when, Client: c.ID.ClientID, Sequence: c.ID.Sequence}
 			if o := c.Origin; o != nil {
@@ -142,6 +145,12 @@ func describe(r *lockcluster.AuditRecord, req lockcluster.Request, res *lockclus
 		r.Key = q.Name
 	case lockcluster.Expire:
 		r.Namespace, r.Key = q.Namespace, q.Key
+		if res.Ticket != 0 {
+			r.Key = fmt.Sprint("waiting request ", res.Ticket)
+		}
+		if q.Kind == lockcluster.RecordKept {
+			r.Reason = "the lock was kept for its previous holder"
+		}
 		return yield(r) && describeLocks(r, res, yield)
 	case lockcluster.SetConfig:
 		return describeSettings(r, &q, yield)
