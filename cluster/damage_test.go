@@ -35,6 +35,7 @@ const damagesEnv = "LOCKCLUSTER_DAMAGES"
 // runs is behind: the cluster serves everything, or waits for the third node, and
 // the damaged one says what to do. LOCKCLUSTER_DAMAGES says how many damages.
 func TestDamagedNode(t *testing.T) {
+	testutil.Long(t)
 	damages := 12
 	if s := os.Getenv(damagesEnv); s != "" {
 		var err error

@@ -20,6 +20,7 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/cluster/storage"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 func testConfig(dir string) Config {
@@ -95,6 +96,7 @@ func TestDataDirOfAnotherNodeIsRefused(t *testing.T) {
 		{"node.json is no JSON", write("node.json", "hello"), func(*Config) {}, "is damaged"},
 		{"node.json is empty", write("node.json", ""), func(*Config) {}, "is damaged"},
 		{"newer format", write("node.json", `{"format":99,"node_id":"n1","log_store":"wal"}`), func(*Config) {}, "use the newer build"},
+		{"newer format with other types", write("node.json", `{"node_id":{"name":"n1"},"format":2}`), func(*Config) {}, "newer version"},
 		{"other node id", used, func(c *Config) { c.NodeID, c.InitialCluster[0].ID = "n7", "n7" }, "start it with --node-id n1"},
 		{"other log store", used, func(c *Config) { c.LogStore = storage.BoltDB }, "start it with --log-store wal"},
 		{"other cluster", used, func(c *Config) { c.InitialCluster = append(c.InitialCluster, Member{"n2", "n2:1"}) }, "belongs to another cluster"},
@@ -179,6 +181,7 @@ func TestDataDirInUseIsRefused(t *testing.T) {
 
 // A path that is a file, and a store that is no store, are refused with advice.
 func TestDamagedDataDirIsRefused(t *testing.T) {
+	testutil.Long(t)
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)

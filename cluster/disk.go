@@ -98,6 +98,8 @@ func (n *Node) HasSpaceFor(req lockcluster.Request) error {
 	return n.DiskFull()
 }
 
+const reasonEarlierVersion = "a node of the cluster runs an earlier version, or has not said which: upgrade all of them"
+
 // refusal returns why this leader does not propose req now, and false if it may be proposed.
 // Requests that only add data are refused while a disk is full; locks are small, and deletes
 // free space. A node of an earlier build would halt at a request that it does not know.
@@ -108,7 +110,7 @@ func (n *Node) refusal(req lockcluster.Request) (outcome, bool) {
 			unregistered = command.LevelMax // a new cluster is configured before all of its nodes have started
 		}
 		if level > n.lowestLevel(unregistered) {
-			return outcome{status: statusNotProposed, reason: "a node of the cluster runs an earlier version, or has not said which: upgrade all of them"}, true
+			return outcome{status: statusNotProposed, reason: reasonEarlierVersion}, true
 		}
 	}
 	if command.Grows(req) {

@@ -31,6 +31,10 @@ func (n *Node) Do(ctx context.Context, id lockcluster.RequestID, req lockcluster
 		return lockcluster.Result{}, err
 	}
 	defer n.leave()
+	req, err := n.supported(ctx, req)
+	if err != nil {
+		return lockcluster.Result{}, err
+	}
 	if err := command.Validate(req); err != nil {
 		return lockcluster.Result{}, err
 	}
@@ -60,6 +64,26 @@ func (n *Node) Do(ctx context.Context, id lockcluster.RequestID, req lockcluster
 		return lockcluster.Result{}, err
 	}
 	return command.Answer(req, res)
+}
+
+// supported drops the options of req while a node of an earlier version is a member, so that
+// releases and waits work during a rolling upgrade. A freeze is refused then, because it must not be weakened.
+func (n *Node) supported(ctx context.Context, req lockcluster.Request) (lockcluster.Request, error) {
+	plain, hasOptions := command.WithoutOptions(req)
+	m, _ := req.(lockcluster.SetMaintenance)
+	if !hasOptions && !m.Freeze || n.Level() >= command.LevelReplicas {
+		return req, nil
+	}
+	if err := n.current(ctx); err != nil { // this node may not have heard of the others yet
+		return nil, err
+	}
+	if n.Level() >= command.LevelReplicas {
+		return req, nil
+	}
+	if m.Freeze {
+		return nil, fmt.Errorf("%w: no freeze was begun: a node of the cluster runs an earlier version, or has not reported its version: upgrade all nodes", lockcluster.ErrRefused)
+	}
+	return plain, nil
 }
 
 func encodeCommand(id lockcluster.RequestID, req lockcluster.Request) ([]byte, error) {
@@ -135,6 +159,10 @@ func (n *Node) attempt(ctx context.Context, leader leaderInfo, data []byte, req 
 		}
 		err = n.batcher.submit(p)
 	case leader.GRPCAddr != "":
+		// A leader of an earlier version would propose a request for an agent namespace, which only upgraded nodes apply.
+		if command.LevelOf(req) >= command.LevelReplicas && n.Level() < command.LevelReplicas {
+			return outcome{status: statusNotProposed, reason: reasonEarlierVersion}
+		}
 		err = n.forwarder.submit(p)
 	default:
 		return outcome{status: statusNotProposed, reason: "no leader is known"}

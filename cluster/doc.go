@@ -13,8 +13,8 @@
 //     error, a hanging disk, a corrupt record or a state that differs from the
 //     other nodes' stops the process ([halt.Error]); nothing is retried on a
 //     store that has failed.
-//   - A lease never ends early: the leader counts it on its monotonic clock and
-//     a new leader counts it anew, in full.
+//   - A lease never ends early: every node counts it on its monotonic clock, and
+//     a new leader continues the count.
 //
 // It has no wire format but Raft's. Requests between nodes beside Raft go through the
 // interface [Peers], which package rpc implements; the Serve methods answer them.

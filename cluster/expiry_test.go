@@ -76,9 +76,9 @@ func TestLeasesEndOnTime(t *testing.T) {
 	})
 }
 
-// A new leader counts every lease anew, in full; the old one, when it comes
+// A new leader continues the count of every lease; the old one, when it comes
 // back, ends nothing.
-func TestNewLeaderCountsLeasesInFull(t *testing.T) {
+func TestNewLeaderContinuesLeases(t *testing.T) {
 	inBubble(t, clustertest.Options{}, func(t *testing.T, c *clustertest.Cluster) {
 		const ttl = time.Minute
 		req := lease("acme/app", "me", ttl)
@@ -98,10 +98,12 @@ func TestNewLeaderCountsLeasesInFull(t *testing.T) {
 		}
 		other := lease("acme/other", "me", ttl)
 		mustDo(t, c, "n1", other)
-		time.Sleep(59 * time.Second)
+		granted := time.Now()
+		time.Sleep(50 * time.Second)
 		c.Crash(c.Leader())
-		if d := heldFor(t, c, other, 2*time.Minute); d < ttl-2*time.Second {
-			t.Errorf("after a failover the lease of %s was held for %s only", ttl, d)
+		heldFor(t, c, other, 2*time.Minute)
+		if d := time.Since(granted); d < ttl || d > ttl+10*time.Second {
+			t.Errorf("across a failover the lease of %s was held for %s", ttl, d)
 		}
 	})
 }

@@ -54,3 +54,6 @@ func (n *Node) WaitsEnded(s lockcluster.Status) int {
 
 // SessionsExpired returns how many sessions this node has counted that expired.
 func (n *Node) SessionsExpired() int { return int(promtest.ToFloat64(n.metrics.sessionsExpired)) }
+
+// PretendLevel makes this node's snapshots those of a build that has applied an entry of that level.
+func (n *Node) PretendLevel(level int) { n.machine.fsm.Store().RaiseLevel(level) }

@@ -14,6 +14,7 @@ import (
 	"github.com/lockcluster/lockcluster/cluster/clustertest"
 	"github.com/lockcluster/lockcluster/cluster/halt"
 	"github.com/lockcluster/lockcluster/cluster/storage"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // forger connects to raft ports without being a node. After the handshake the test sends
@@ -64,6 +65,7 @@ func forge(t *testing.T, clusterID string) *raft.NetworkTransport {
 // when they start again. They stop for the same packet also then, before a leader has
 // told them what is committed.
 func TestForgedEntriesEraseNothing(t *testing.T) {
+	testutil.Long(t)
 	for _, store := range []string{storage.WAL, storage.BoltDB} {
 		t.Run(store, func(t *testing.T) {
 			o := onDisk(store, nil)

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/lockcluster/lockcluster"
 )
 
@@ -118,11 +116,4 @@ func (n *Node) answerJoin(ctx context.Context, request joinRequest) joinReply {
 		return joinReply{Refused: err.Error()}
 	}
 	return joinReply{NotNow: err.Error()}
-}
-
-// isRetryOfJoin reports whether the answer to the same request was lost: m is the member
-// s already, but has never registered.
-func (n *Node) isRetryOfJoin(s raft.Server, m Member) bool {
-	_, registered := n.lead.node(m.ID)
-	return !registered && string(s.ID) == m.ID && string(s.Address) == m.RaftAddr && s.Suffrage == raft.Nonvoter
 }

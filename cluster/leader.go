@@ -172,6 +172,7 @@ const dutyPause = 50 * time.Millisecond
 func (n *Node) leadDuties() {
 	for {
 		leader := n.lead.current()
+		n.expiry.Pause(leader.ID == "")
 		if leader.Self {
 			n.serveTerm(leader)
 		}

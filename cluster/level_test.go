@@ -46,9 +46,41 @@ func TestEntriesAreReadableForEveryMember(t *testing.T) {
 			}
 			cancel()
 		}
+		node.FeatureLevel = command.LevelReplicas - 1
+		mustDo(t, c, c.Leader(), node)
+		freeze := lockcluster.SetMaintenance{Maintenance: lockcluster.Maintenance{Namespace: lockcluster.DefaultNamespace, Actor: "ops", Reason: "year end", Freeze: true}}
+		if _, err := leader.Do(t.Context(), noID, freeze); !errors.Is(err, lockcluster.ErrRefused) {
+			t.Errorf("a freeze, which that member does not know: %v", err)
+		}
 		mustDo(t, c, c.Leader(), now)
+		if res, err := leader.Do(t.Context(), noID, freeze); err != nil || res.Status != lockcluster.StatusApplied {
+			t.Errorf("a freeze after the upgrade: %s %s, %v", res.Status, res.Text, err)
+		}
 		if got := leader.Level(); got != command.LevelMax {
 			t.Errorf("entries are of level %d when all members are upgraded", got)
+		}
+	})
+}
+
+// A follower refuses an agent namespace without asking the leader, which may be of the earlier version.
+func TestFollowerForwardsNoAgentNamespaceDuringAnUpgrade(t *testing.T) {
+	inBubble(t, clustertest.Options{}, func(t *testing.T, c *clustertest.Cluster) {
+		leader, id := c.Leader(), c.Followers()[0]
+		follower := c.Node(id)
+		c.Eventually("all have registered", func() bool { return follower.Level() == command.LevelMax })
+		put := lockcluster.PutDocument{Namespace: lockcluster.AgentNamespace(lockcluster.DefaultNamespace), Key: "k", Value: []byte("v")}
+		mustDo(t, c, id, put)
+		var node lockcluster.RegisterNode
+		follower.StaleRead(func(r state.Reader, _ uint64) { node, _ = state.GetNode(r, leader) })
+		node.FeatureLevel = command.LevelReplicas - 1
+		mustDo(t, c, leader, node)
+		c.Eventually("the follower knows the level", func() bool { return follower.Level() < command.LevelReplicas })
+		c.Network.Isolate(id, c.Running()...)
+		defer c.Network.Heal()
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		defer cancel()
+		if _, err := follower.Do(ctx, noID, put); err == nil || !strings.Contains(err.Error(), "earlier version") {
+			t.Errorf("the follower's answer: %v", err)
 		}
 	})
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"github.com/lockcluster/lockcluster/cluster/storage"
 	"github.com/lockcluster/lockcluster/cluster/transport"
 	"github.com/lockcluster/lockcluster/fsm"
+	"github.com/lockcluster/lockcluster/fsm/command"
 )
 
 // machine is the state machine for raft. Beside package fsm it keeps the index of the last
@@ -30,6 +32,7 @@ type machine struct {
 	audit   Audit // may be nil
 	halter  *halt.Halter
 	metrics *metrics
+	newer   func(error) // called for a snapshot of a newer version; may be nil
 
 	// applyingSince is the start of the entry or snapshot that is being applied,
 	// in Unix nanoseconds, 0 when there is none. The watchdog reads it.
@@ -86,6 +89,10 @@ func (m *machine) Apply(l *raft.Log) any {
 func (m *machine) apply(l *raft.Log) (applied fsm.Applied, err error) {
 	defer func() {
 		if r := recover(); r != nil {
+			if err = command.CheckEnvelope(l.Data); errors.Is(err, command.ErrNewer) {
+				err = storage.TooOld(fmt.Sprintf("apply log entry %d", l.Index), err)
+				return
+			}
 			err = &halt.Error{
 				Cause: halt.ErrDiverged, Op: fmt.Sprintf("apply log entry %d", l.Index), Err: fmt.Errorf("%v\n%s", r, debug.Stack()),
 				Advice: "if another node stops at the same entry, do not remove any; start the build that wrote it",
@@ -281,6 +288,9 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 		return err
 	}
 	if err := m.fsm.Restore(rc); err != nil {
+		if errors.Is(err, command.ErrNewer) && m.newer != nil {
+			m.newer(err)
+		}
 		return err
 	}
 	index, _ := m.fsm.Store().Position()

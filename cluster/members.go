@@ -78,10 +78,10 @@ func (n *Node) addNode(ctx context.Context, m Member, joins bool) error {
 	var known raft.Server
 	for _, s := range n.servers() {
 		switch {
-		case joins && n.isRetryOfJoin(s, m):
-			return nil
+		case joins && string(s.ID) == m.ID && string(s.Address) == m.RaftAddr:
+			return nil // the answer to its join was lost, or its data directory
 		case string(s.ID) == m.ID && (joins || string(s.Address) == m.RaftAddr):
-			return refuse("node id %s is a member already, at %s; a node that lost its disk needs a new id and another data directory", m.ID, s.Address)
+			return refuse("node id %s is a member already, at %s; a node that lost its disk rejoins at that address, and needs a new id at any other", m.ID, s.Address)
 		case string(s.ID) == m.ID:
 			known = s
 		case string(s.Address) == m.RaftAddr:

@@ -292,13 +292,14 @@ func TestLeaderRemovesItself(t *testing.T) {
 	})
 }
 
-// Joining under the id of a member fails at once and leaves nothing running.
+// Joining under the id of a member, at another address, fails at once and leaves nothing running.
 func TestJoinUnderUsedIDIsRefused(t *testing.T) {
 	inBubble(t, clustertest.Options{}, func(t *testing.T, c *clustertest.Cluster) {
 		leader := c.Leader()
 		follower := c.Followers()[0]
 		c.Crash(follower)
 		c.Lose(follower)
+		c.TakeAddress(follower, "elsewhere")
 		if err := c.Add(follower, leader); err == nil || !strings.Contains(err.Error(), "needs a new id") {
 			t.Errorf("join under a used id: %v", err)
 		}

@@ -67,6 +67,8 @@ type engine struct {
 	trans   *transport.Transport
 	machine *machine
 	logs    raft.LogStore // of disk
+
+	raftStarted chan struct{} // closed when raft is set, for callbacks on raft's goroutines
 }
 
 // Open starts a node. It returns when the node takes part in the cluster, not
@@ -143,6 +145,7 @@ func (n *Node) buildParts(o options, hasState bool) {
 	n.checks = newCheckpoints()
 	n.ids = requestid.New(clientID(n.cfg.NodeID))
 	hooks := fsm.Hooks{
+		Term:       func(level int) { n.expiry.BeginTerm(level) },
 		Leases:     func(c []state.LeaseChange) { n.expiry.Changed(c) },
 		Checkpoint: n.checks.note,
 		Restored: func() {
@@ -170,6 +173,7 @@ func (n *Node) buildParts(o options, hasState bool) {
 		hooks.Audit = audit.Add
 	}
 	n.machine = newMachine(fsm.New(hooks), audit, n.halter, n.metrics)
+	n.machine.newer = n.disk.NoteNewer
 	n.notifyMigration(o.migration)
 	n.notifyUsers(o.users)
 	if n.cfg.NoEarlySend {
@@ -197,8 +201,11 @@ func (n *Node) openTransport(o options) (err error) {
 			return err
 		}
 	}
-	n.trans, err = transport.New(inner, n.cfg.NodeID, n.disk.MayStand, n.logger)
-	return err
+	if n.trans, err = transport.New(inner, n.cfg.NodeID, n.disk.MayStand, n.logger); err != nil {
+		return err
+	}
+	n.trans.GuardEmptyNodes(n.disk.MayHaveForgotten, n.vouch)
+	return nil
 }
 
 // startRaft founds the cluster if the stores have no state, and starts raft.
@@ -220,6 +227,8 @@ func (n *Node) startRaft(hasState bool) (err error) {
 		}
 	}
 	n.disk.Arm()
+	n.raftStarted = make(chan struct{})
+	defer close(n.raftStarted)
 	if n.raft, err = raft.NewRaft(rc, n.machine, n.logs, n.disk.Stable, n.disk.Snapshots, n.trans); err != nil {
 		if hasState {
 			return n.disk.Unusable(err)

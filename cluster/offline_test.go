@@ -17,6 +17,7 @@ import (
 	"github.com/lockcluster/lockcluster/cluster/clustertest"
 	"github.com/lockcluster/lockcluster/cluster/storage"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // contents is every file under dir with its bytes and mode.
@@ -48,6 +49,7 @@ func snapshotting(c *cluster.Config) { c.SnapshotThreshold, c.SnapshotInterval =
 // a snapshot and the log after it, on either log store; the directory is not
 // changed; a running node's is refused.
 func TestReadOffline(t *testing.T) {
+	testutil.Long(t)
 	bothStores(t, snapshotting, func(t *testing.T, c *clustertest.Cluster) {
 		for i := range 45 {
 			mustDo(t, c, c.Running()[i%3], acquire(fmt.Sprintf("acme/app%d", i), i+1))

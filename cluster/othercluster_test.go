@@ -36,6 +36,7 @@ func addressOfDead(c *clustertest.Cluster) string {
 // locks and its leadership: the other cluster's leader, which still sends to
 // that address, is refused, even when its term is greater.
 func TestAddressOfAnotherClustersNode(t *testing.T) {
+	testutil.Long(t)
 	o := onDisk(storage.WAL, nil)
 	o.TCP = true
 	old := clustertest.Start(t, o)
@@ -129,6 +130,7 @@ func TestJoiningNodeAtAnotherClustersAddress(t *testing.T) {
 // is not taken for the successor: its acknowledgements do not count, whether it has its
 // old data or none.
 func TestRemovedNodeAtTheAddressOfItsSuccessor(t *testing.T) {
+	testutil.Long(t)
 	for name, lost := range map[string]bool{"with its data": false, "without data": true} {
 		t.Run(name, func(t *testing.T) {
 			o := onDisk(storage.WAL, nil)
@@ -220,6 +222,7 @@ func TestRaftPortWithoutTheClustersID(t *testing.T) {
 // starts again it is told, or was, and becomes a voter. Until then its raft port is of no
 // use to anybody.
 func TestCrashWhileJoining(t *testing.T) {
+	testutil.Long(t)
 	o := onDisk(storage.WAL, func(c *cluster.Config) { c.RequestTimeout = 2 * time.Second })
 	o.TCP = true
 	c := clustertest.Start(t, o)

@@ -113,6 +113,10 @@ func (n *Node) ServeReadIndex(ctx context.Context, from string) (uint64, error) 
 		return 0, err
 	}
 	n.propagateCommit(raft.ServerID(from), index)
+	if n.trans.CatchesUp(raft.ServerID(from), n.lead.readyTerm()) {
+		// It votes after this read, and raft still counts what it acknowledged before it lost its data.
+		index = max(index, n.raft.LastIndex())
+	}
 	return index, nil
 }
 

@@ -69,6 +69,7 @@ func recoverNode(t *testing.T, c *clustertest.Cluster, id string, left []cluster
 // the same tokens, also if they have exchanged their old addresses. Then the cluster's
 // configuration has the new ones, and the note of them is gone.
 func TestAllNodesMove(t *testing.T) {
+	testutil.Long(t)
 	c := overTCP(t, storage.WAL)
 	token := mustDo(t, c, "n1", acquire("acme/app", 1)).Token
 	old := []string{c.RaftAddr("n1"), c.RaftAddr("n2"), c.RaftAddr("n3")}
@@ -146,6 +147,7 @@ func TestOneNodeMoves(t *testing.T) {
 // the changes that it cannot confirm, and its tokens, revisions and terms are greater than
 // all before. The nodes of before, should they come back, are refused.
 func TestOneNodeGoesOnAlone(t *testing.T) {
+	testutil.Long(t)
 	for _, store := range []string{storage.WAL, storage.BoltDB} {
 		t.Run(store, func(t *testing.T) {
 			c := overTCP(t, store)

@@ -4,7 +4,7 @@ import "errors"
 
 // Exit codes of a process that a node stopped, see [ExitCode].
 const (
-	ExitCodeDiverged = 70 // the state differs from the other nodes', or an invariant broke
+	ExitCodeDiverged = 70 // the state differs from the other nodes', an invariant broke, or the build is too old
 	ExitCodeStuck    = 71 // a watchdog found a part that does not move
 	ExitCodeHarmful  = 72 // refused a request of another node that would destroy committed data
 	ExitCodeStorage  = 74 // a store failed, hung or is corrupt
@@ -17,6 +17,8 @@ var (
 	ErrStorage = errors.New("storage failed")
 	// ErrDiverged marks a state that differs from the other nodes'.
 	ErrDiverged = errors.New("state differs from the other nodes")
+	// ErrTooOld marks intact data that only a newer version can read.
+	ErrTooOld = errors.New("this version of lockcluster is too old")
 	// ErrStuck marks a part of the node that does not move any more.
 	ErrStuck = errors.New("node is stuck")
 	// ErrHarmful marks a request that no member sends unless it has a defect: to delete
@@ -31,7 +33,7 @@ var (
 )
 
 // Error says why a node stopped its process. Test its cause with errors.Is against
-// [ErrStorage], [ErrDiverged], [ErrStuck], [ErrHarmful], [ErrRestart] and [ErrRemoved].
+// [ErrStorage], [ErrDiverged], [ErrTooOld], [ErrStuck], [ErrHarmful], [ErrRestart] and [ErrRemoved].
 type Error struct {
 	Cause  error  // one of the sentinels above
 	Op     string // what the node was doing
@@ -71,7 +73,7 @@ func ExitCode(err error) int {
 		return ExitCodeRemoved
 	case errors.Is(err, ErrStorage):
 		return ExitCodeStorage
-	case errors.Is(err, ErrDiverged):
+	case errors.Is(err, ErrDiverged), errors.Is(err, ErrTooOld):
 		return ExitCodeDiverged
 	case errors.Is(err, ErrStuck):
 		return ExitCodeStuck

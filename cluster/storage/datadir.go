@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster/cluster/halt"
+	"github.com/lockcluster/lockcluster/fsm/command"
 	"github.com/lockcluster/lockcluster/internal/fsync"
 )
 
@@ -176,11 +177,12 @@ func readIdentity(dir, ifDamaged string) (id identity, err error) {
 	case err != nil:
 		return id, &DirError{dir, "cannot be read: " + err.Error(), "give this user the right to read it, or run this as the node's user"}
 	}
-	if err := json.Unmarshal(b, &id); err != nil || id.Format == 0 {
-		return id, &DirError{dir, identityFile + " is damaged", ifDamaged}
-	}
+	err = json.Unmarshal(b, &id) // it goes on after a field of another type, as a newer format may have
 	if id.Format > formatVersion {
-		return id, &DirError{dir, fmt.Sprintf("has format %d, this build knows up to %d", id.Format, formatVersion), "use the newer build that wrote it"}
+		return id, &DirError{dir, fmt.Sprintf("%v (format %d, this build supports up to %d)", command.ErrNewer, id.Format, formatVersion), adviceNewer}
+	}
+	if err != nil || id.Format == 0 {
+		return id, &DirError{dir, identityFile + " is damaged", ifDamaged}
 	}
 	return id, nil
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -97,7 +98,7 @@ func (d *Disk) open() error {
 	d.snaps = &guardedSnapshots{SnapshotStore: stores.Snapshots, guard: d.guard, log: d.log}
 	repaired, err := d.snaps.repairLog()
 	if err != nil {
-		return &DirError{d.o.Dir, err.Error(), adviceReplace}
+		return cmp.Or[error](d.newerError(), &DirError{d.o.Dir, err.Error(), adviceReplace})
 	}
 	if repaired {
 		d.o.Logger.Warn("the log did not fit the newest snapshot and was cut")
@@ -201,6 +202,9 @@ func (d *Disk) HasState() (bool, error) {
 
 // Unusable returns the error of a data directory from which raft does not start.
 func (d *Disk) Unusable(why any) error {
+	if err := d.newerError(); err != nil {
+		return err
+	}
 	err, _ := why.(error)
 	return &DirError{d.o.Dir, fmt.Sprintf("raft cannot start from it: %v", why), adviceFor(err, "if the data is damaged, "+adviceReplace)}
 }
@@ -216,6 +220,9 @@ func (d *Disk) Arm() { d.guard.writesArmed.Store(true) }
 // stops the node, too. It refuses a log that has lost its end if no other node has it;
 // founders is how many nodes founded the cluster.
 func (d *Disk) Started(r *raft.Raft, founders int) error {
+	if err := d.newerError(); err != nil {
+		return err
+	}
 	d.log.committed = r.CommitIndex
 	d.log.follows = func() bool { return r.State() == raft.Follower }
 	d.guard.readsArmed.Store(true)
@@ -263,11 +270,14 @@ func (d *Disk) MayStand() error {
 	if _, lacks := d.log.end.missing(); lacks {
 		return errLacks
 	}
-	if d.votes.fresh.Load() && !d.votes.founds.Load() {
+	if d.MayHaveForgotten() {
 		return errFresh
 	}
 	return nil
 }
+
+// MayHaveForgotten reports whether the data directory is new, in a cluster that may not be.
+func (d *Disk) MayHaveForgotten() bool { return d.votes.fresh.Load() && !d.votes.founds.Load() }
 
 // SnapshotIndex returns the log index of the newest snapshot.
 func (d *Disk) SnapshotIndex() uint64 { return d.log.snapshot.Load() }

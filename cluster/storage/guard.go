@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster/cluster/halt"
+	"github.com/lockcluster/lockcluster/fsm/command"
 )
 
 // Op names an operation on a store in metrics and errors.
@@ -36,6 +37,8 @@ type guard struct {
 	// While the node opens, errors go to the caller: writes are armed before
 	// raft starts, reads after that.
 	writesArmed, readsArmed atomic.Bool
+
+	newer atomic.Pointer[error] // set when data of a newer version was read
 }
 
 // write runs f, which changes a store.
@@ -121,9 +124,11 @@ func (g *guard) read(op Op, f func() error) error {
 
 // corrupt stops the node because of something it read.
 func (g *guard) corrupt(op Op, err error) error {
-	err = &halt.Error{
-		Cause: halt.ErrStorage, Op: string(op), Err: err,
-		Advice: adviceDamaged,
+	if cause := err; errors.Is(cause, command.ErrNewer) {
+		g.newer.Store(&cause)
+		err = TooOld(string(op), cause)
+	} else {
+		err = &halt.Error{Cause: halt.ErrStorage, Op: string(op), Err: cause, Advice: adviceDamaged}
 	}
 	if g.readsArmed.Load() {
 		g.halter.Stop(err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockcluster/lockcluster/cluster/halt"
 	"github.com/lockcluster/lockcluster/fsm/command"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 func logOf(t *testing.T, term, from, to uint64) *raft.InmemStore {
@@ -339,6 +340,7 @@ func TestMadeUpTermHalts(t *testing.T) {
 // The log's cache takes little memory also when the entries are large. What it does not have is
 // read from the disk, and an entry that has replaced another one is read as it is now.
 func TestLogCacheOfLargeEntries(t *testing.T) {
+	testutil.Long(t)
 	d, err := Open(testOptions(t.TempDir(), BoltDB)) // raft-wal has buffers of its own
 	if err != nil {
 		t.Fatal(err)

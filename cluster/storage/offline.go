@@ -16,6 +16,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	walfs "github.com/hashicorp/raft-wal/fs"
 	"go.etcd.io/bbolt"
+
+	"github.com/lockcluster/lockcluster/fsm/command"
 )
 
 // AdviceOtherData says what to do when the data of a stopped node cannot be read.
@@ -179,6 +181,9 @@ func (r *offlineReader) snapshot() error {
 			r.info.Members, r.info.Committed = at.Configuration.Servers, max(r.info.Committed, at.Index)
 			return nil
 		}
+		if errors.Is(err, command.ErrNewer) {
+			return fmt.Errorf("%w; %s", err, adviceNewer)
+		}
 		r.info.warn("the snapshot of log index %d cannot be used: %v", at.Index, err)
 	}
 	return nil
@@ -304,7 +309,9 @@ func (r *offlineReader) replay(log raft.LogStore) error {
 		if entry.Type == raft.LogConfiguration {
 			r.info.Members = raft.DecodeConfiguration(entry.Data).Servers
 		}
-		if err := r.apply(&entry); err != nil {
+		if err := r.apply(&entry); errors.Is(err, command.ErrNewer) {
+			return fmt.Errorf("%w; %s", err, adviceNewer)
+		} else if err != nil {
 			return fmt.Errorf("log entry %d of %d: %w; %s", index, last, err, AdviceOtherData)
 		}
 		r.info.LastIndex, r.info.LastTerm = index, entry.Term

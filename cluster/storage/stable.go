@@ -22,7 +22,7 @@ type guardedStable struct {
 }
 
 // Raft's own keys, and raft-boltdb's bucket. When a vote is cast, LastVoteTerm is
-// written first; the term before it.
+// written first; the term before it. See vote.go.
 const (
 	keyCurrentTerm  = "CurrentTerm"
 	keyLastVoteTerm = "LastVoteTerm"
@@ -57,7 +57,12 @@ func openStable(key, b []byte) ([]byte, error) {
 	return rest[4:], nil
 }
 
-func (s *guardedStable) Set(key, value []byte) error {
+func (s *guardedStable) Set(key, value []byte) (err error) {
+	if string(key) == keyLastVoteCand {
+		if value, err = s.voteRecord(value); err != nil {
+			return err
+		}
+	}
 	return s.guard.write(OpStable, func() error { return s.StableStore.Set(key, sealStable(key, value)) })
 }
 
@@ -70,6 +75,9 @@ func (s *guardedStable) Get(key []byte) (b []byte, err error) {
 	value, err := openStable(key, b)
 	if err != nil {
 		return nil, s.guard.corrupt(opStableRead, err)
+	}
+	if string(key) == keyLastVoteCand {
+		return s.candidateOf(value)
 	}
 	return value, nil
 }

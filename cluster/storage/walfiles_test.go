@@ -132,6 +132,7 @@ func TestSegmentReplacesNoFile(t *testing.T) {
 // However soon segments follow each other, each is there, and nothing is written to it by the
 // one that makes the next in advance, which whoever watches the disk asks for as well.
 func TestSegmentsFollowEachOtherSoon(t *testing.T) {
+	testutil.Long(t)
 	dir := t.TempDir()
 	files := newWALFiles(t.TempDir())
 	segments := 20_000

@@ -293,6 +293,7 @@ func TestSegmentThatNeverHadItsFullSize(t *testing.T) {
 // What a client has sent is not taken for raft-wal's own: no value makes damage of
 // a write that a crash has cut short.
 func TestValuesThatLookLikeCommits(t *testing.T) {
+	testutil.Long(t)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))

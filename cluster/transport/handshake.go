@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockcluster/lockcluster/internal/backpressure"
+	"github.com/lockcluster/lockcluster/internal/plainport"
 )
 
 // The handshake on a connection between two rafts. Each end sends this magic, and then,
@@ -231,7 +232,7 @@ func (h *handshakeLayer) accept(c net.Conn) {
 	})
 	h.end(c)
 	if err != nil {
-		if errors.Is(err, errOtherCluster) || errors.Is(err, errOtherNode) {
+		if errors.Is(err, errOtherCluster) || errors.Is(err, errOtherNode) || errors.Is(err, plainport.ErrTLS) {
 			h.logRejected(c.RemoteAddr().String(), err)
 		}
 		return
@@ -291,6 +292,9 @@ func readHandshake(r io.Reader) (got handshake, err error) {
 	}
 	if string(b) == EncryptsMagic {
 		return got, ErrEncrypts
+	}
+	if b[0] == plainport.FirstOfTLS {
+		return got, plainport.ErrTLS
 	}
 	if string(b) != handshakeMagic {
 		return got, fmt.Errorf("%w, or to none: it does not speak this version's protocol between nodes", errOtherCluster)

@@ -13,6 +13,7 @@
 package transport
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -33,6 +34,7 @@ type Transport struct {
 	raft.Transport
 	acks
 	contacts
+	admissions
 	self     raft.ServerID
 	mayStand func() error
 
@@ -64,11 +66,16 @@ func New(inner raft.Transport, self string, mayStand func() error, logger *slog.
 // it has the id, too: the next owner of an address must not get the vote of the one before,
 // in the same term.
 func (t *Transport) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
-	return t.Transport.EncodePeer(id, peerAddress(id, address))
+	encoded := t.Transport.EncodePeer(id, peerAddress(id, address))
+	if id == t.self {
+		return t.marked(encoded)
+	}
+	return encoded
 }
 
 // DecodePeer implements [raft.Transport].
 func (t *Transport) DecodePeer(b []byte) raft.ServerAddress {
+	b, _, _ = bytes.Cut(b, []byte(emptyMark))
 	_, address := splitPeer(t.Transport.DecodePeer(b))
 	return address
 }
@@ -80,9 +87,15 @@ func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) error {
-	args.Entries = firstEntries(args.Entries)
+	if first := firstEntries(args.Entries); len(first) < len(args.Entries) { // raft reuses a heartbeat that may still be read
+		args.Entries = first
+	}
 	stamp, sent := t.next(), time.Now()
-	if err := t.note(id, target, t.Transport.AppendEntries(id, target, args, resp)); err != nil {
+	err := t.Transport.AppendEntries(id, target, args, resp)
+	if err == nil && resp.Term == args.Term {
+		err = t.admit(id, args.Term, resp)
+	}
+	if err := t.note(id, target, err); err != nil {
 		return err
 	}
 	if resp.Term == args.Term {
