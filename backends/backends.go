@@ -157,7 +157,7 @@ func openRedis(ctx context.Context, o Options) (Backend, error) {
 		return nil, err
 	}
 	b := newLegacy(kindRedis, o.Namespace, redis.Open(address, o.Timeout), redis.Bucket, o.Timeout)
-	b.shared, b.img.usable = true, redis.Usable
+	b.shared, b.img.shared, b.img.usable = true, true, redis.Usable
 	if address.IsCluster() {
 		b.slot = redis.Slot
 	}

@@ -41,7 +41,7 @@ func (m *image) changes(r state.Reader, refs []lockcluster.RecordRef) ([]store.C
 
 func (m *image) change(all []store.Change, p store.Place, e store.Entry) []store.Change {
 	old := m.entries[p]
-	if old.Value == nil && e.Value == nil && old.Side == nil {
+	if m.foreign[p] || old.Value == nil && e.Value == nil && old.Side == nil {
 		return all
 	}
 	return append(all, store.Change{Place: p, Old: old.Value, New: e})

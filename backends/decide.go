@@ -9,6 +9,7 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/backends/internal/store"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/foreign"
 )
 
 // decideTries is how often a batch is decided because another process has written
@@ -236,6 +237,10 @@ func (b *legacy) decideOne(overlay *state.Overlay, c *call) []lockcluster.Record
 			return refuse(text)
 		}
 	}
+	if copied, ok := req.(lockcluster.Mirror); ok && b.shared { // an earlier release may have copied other programs' keys
+		copied.Documents = slices.DeleteFunc(slices.Clone(copied.Documents), foreign.Is)
+		req = copied
+	}
 	sub := state.NewOverlay(overlay)
 	a := state.Begin(sub, state.Env{Index: index, Term: c.fence.Term, Now: c.now, System: lockcluster.SystemLegacy, Track: true})
 	c.res = a.Apply(req)
@@ -244,6 +249,9 @@ func (b *legacy) decideOne(overlay *state.Overlay, c *call) []lockcluster.Record
 	for _, ref := range refs {
 		if ref.Namespace != b.ns {
 			return refuse(fmt.Sprintf("the legacy system covers namespace %q only", b.ns))
+		}
+		if b.img.foreign[store.Place{Kind: ref.Kind, Key: ref.Key}] && state.Revision(sub, ref.Namespace, ref.Kind, ref.Key) != 0 {
+			return refuse(fmt.Sprintf("key %q in the legacy Redis belongs to another program: use another key, or delete it in that Redis", ref.Key))
 		}
 		if !readsBack(sub, ref) {
 			return refuse(fmt.Sprintf("%q cannot be kept in Atlantis's format: its value does not say the same as its key", ref.Key))

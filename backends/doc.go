@@ -12,6 +12,7 @@
 //	         backend is open, so no other process writes to it.
 //	redis    a Redis, Redis Cluster or Sentinel set. Other processes may write to
 //	         it (an Atlantis does), so every request first reads what it names.
+//	         Keys of other programs are left alone.
 //
 // Tokens, revisions and owner ids have no place in Atlantis's formats. They are in
 // side records, each bound to the stored value by a digest. If another process

@@ -12,6 +12,7 @@ import (
 	"github.com/lockcluster/lockcluster/backends/backendtest"
 	"github.com/lockcluster/lockcluster/backends/embedded"
 	"github.com/lockcluster/lockcluster/internal/redistest"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // TestEmbeddedBoltDB: the embedded system in a file keeps to the same suites as the cluster, and
@@ -56,6 +57,7 @@ func TestEmbeddedBoltDB(t *testing.T) {
 // TestEmbeddedRedis: the embedded system in a Redis keeps to the same suites, through two
 // processes at once.
 func TestEmbeddedRedis(t *testing.T) {
+	testutil.Long(t)
 	open := func(t testing.TB, url, id string) *embedded.Node {
 		t.Helper()
 		n, err := embedded.OpenRedis(url, 0, embedded.Config{NodeID: id})

@@ -178,6 +178,7 @@ func TestEmbeddedRedisLosesEntries(t *testing.T) {
 // What a process has leased ends on time, and not before, also when that process is gone. Redis 6.0
 // does for it.
 func TestEmbeddedRedisOtherProcessEndsLeases(t *testing.T) {
+	testutil.Long(t)
 	s := redistest.StartOld(t)
 	a, b := openRedisNode(t, s.Addr, "a", nil), openRedisNode(t, s.Addr, "b", nil)
 	const ttl = time.Second

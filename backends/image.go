@@ -12,6 +12,7 @@ import (
 	"github.com/lockcluster/lockcluster/backends/internal/store"
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/foreign"
 )
 
 // image is the content of a store, as records of the lock rules. It is a function
@@ -23,12 +24,14 @@ type image struct {
 	kind, ns string
 	bucket   func(store.Place) string // the name of a place's bucket, for people
 	usable   func(store.Place) bool   // nil: every place can be used
+	shared   bool                     // other programs may have keys in the store
 	mem      *state.Mem
 	entries  map[store.Place]store.Entry
 	locks    map[store.Place]found    // readable entries of locks
 	claims   map[string][]store.Place // places by the lock they are about
 	bad      map[store.Place]string   // unreadable entries, and why
 	refused  map[string]string        // locks that entries disagree about, and why
+	foreign  map[store.Place]bool     // entries of other programs, which are no records
 	unusable []store.Unusable
 	pending  map[store.Place]bool // side records that are to be written
 	revision uint64
@@ -37,13 +40,13 @@ type image struct {
 }
 
 // revisionBase is where the revisions of legacy systems begin: disjoint from
-// log indexes, and below 2^53, where whole numbers in JSON end.
-const revisionBase = 1 << 52
+// log indexes, and below [foreign.RevisionMin] until the year 2103.
+const revisionBase = 1 << 48
 
 func newImage(kind, ns string, bucket func(store.Place) string, now time.Time) *image {
 	return &image{
 		kind: kind, ns: ns, bucket: bucket, mem: state.NewMem(), entries: map[store.Place]store.Entry{}, locks: map[store.Place]found{}, claims: map[string][]store.Place{},
-		bad: map[store.Place]string{}, refused: map[string]string{}, pending: map[store.Place]bool{},
+		bad: map[store.Place]string{}, refused: map[string]string{}, foreign: map[store.Place]bool{}, pending: map[store.Place]bool{},
 		revision: revisionBase + uint64(now.UnixMicro()), now: now,
 	}
 }
@@ -56,7 +59,7 @@ func (m *image) nextRevision() uint64 {
 // raiseRevision makes every later revision greater than r, if r is one of a legacy
 // system.
 func (m *image) raiseRevision(r uint64) {
-	if r > revisionBase {
+	if r > revisionBase && r < foreign.RevisionMin {
 		m.revision = max(m.revision, r)
 	}
 }
@@ -127,6 +130,7 @@ func (m *image) set(p store.Place, e store.Entry, texts map[string]bool) bool {
 	}
 	delete(m.pending, p)
 	delete(m.bad, p)
+	delete(m.foreign, p)
 	if e.Value == nil {
 		delete(m.entries, p)
 		if e.Side != nil { // of a record that another process has removed
@@ -183,6 +187,13 @@ func (m *image) installOther(tx state.Tx, p store.Place) {
 		}
 	} else {
 		d, isNew := readDocument(m.ns, p.Key, e)
+		if m.shared && foreign.Is(d) {
+			m.foreign[p] = true
+			if e.Side != nil { // remove it, so that the key is not read again
+				m.pending[p] = true
+			}
+			return
+		}
 		if isNew {
 			d.Revision = m.nextRevision()
 			m.pending[p] = true

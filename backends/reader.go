@@ -67,6 +67,9 @@ func (r *lazyReader) Scan(prefix, from string, yield func(key string, value []by
 	}
 }
 
+// Unsteady implements [state.Unsteady].
+func (r *lazyReader) Unsteady() bool { return true }
+
 func (r *lazyReader) refresh(n needs, key string) {
 	if r.err == nil {
 		r.err = r.b.readFresh(r.ctx, key, n, nil)

@@ -25,6 +25,7 @@ func TestRedis(t *testing.T) {
 
 // TestRedis6: a Redis 6.0 keeps to the suite, and is healthy.
 func TestRedis6(t *testing.T) {
+	testutil.Long(t)
 	s := redistest.StartOld(t)
 	raw := s.Client()
 	defer raw.Close()
@@ -35,7 +36,7 @@ func TestRedis6(t *testing.T) {
 // TestRedisWithRestrictedUser: the commands that the guide lists are enough, and so is
 // every command that is not dangerous. What a user may not ask is not checked.
 func TestRedisWithRestrictedUser(t *testing.T) {
-	guide, err := os.ReadFile(filepath.Join(testutil.Root(), "docs", "MIGRATION.md"))
+	guide, err := os.ReadFile(filepath.Join(testutil.Root(), "docs", "migration", "redis.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,6 +78,7 @@ func wantHealthy(t *testing.T, url string) {
 // TestRedisCluster: three masters keep to the suite, but for transactions over
 // several slots.
 func TestRedisCluster(t *testing.T) {
+	testutil.Long(t)
 	nodes := redistest.StartCluster(t)
 	var addrs []string
 	for _, n := range nodes {

@@ -10,6 +10,7 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/backends"
 	"github.com/lockcluster/lockcluster/internal/redistest"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // A backend whose fence is over still gives a picture of what the store holds,
@@ -51,6 +52,7 @@ func TestRedisDeposedStillReads(t *testing.T) {
 // A switch raises the fence while requests wait, so that must not cost a reading of the
 // whole Redis. After another backend has committed, it must.
 func TestRedisIsReadAnewAfterARaiseOnlyIfAnotherBackendHasCommitted(t *testing.T) {
+	testutil.Long(t)
 	for _, scheme := range []string{"redis", "redis+cluster"} {
 		t.Run(scheme, func(t *testing.T) {
 			var nodes []*redistest.Server

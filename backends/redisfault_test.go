@@ -136,6 +136,7 @@ func holderOf(t testing.TB, b backends.Backend, k lockcluster.Key) (pull int) {
 // right one: what was answered was done exactly once, what is said not to be
 // done was not done, and only "unknown" leaves both open.
 func TestRedisLostAnswers(t *testing.T) {
+	testutil.Long(t)
 	s := redistest.Start(t)
 	rnd := random(t)
 	cut := startCutter(t, s.Addr, rnd)
@@ -199,6 +200,7 @@ func TestRedisLostAnswers(t *testing.T) {
 // connections break: no lock ever has two holders, and the deposed leader
 // changes nothing.
 func TestRedisTakeover(t *testing.T) {
+	testutil.Long(t)
 	s := redistest.Start(t)
 	cut := startCutter(t, s.Addr, random(t))
 	cut.before.Store(2)

@@ -14,11 +14,13 @@ import (
 	"github.com/lockcluster/lockcluster/backends"
 	"github.com/lockcluster/lockcluster/fsm/state"
 	"github.com/lockcluster/lockcluster/internal/redistest"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // A Redis Cluster is not asked for the marks of its 16384 slots by what comes all
 // the time: the look at it once a second, and listings and scripts.
 func TestRedisClusterIsLookedAtCheaply(t *testing.T) {
+	testutil.Long(t)
 	nodes := redistest.StartCluster(t)
 	b, known, _ := marked(t, "redis+cluster://"+nodes[0].Addr, backends.Fence{Term: 1, Epoch: 1})
 	if _, err := b.View(known); err != nil {
@@ -56,6 +58,7 @@ func TestRedisClusterIsLookedAtCheaply(t *testing.T) {
 // emptied by everybody, a single slot by who knew that it held a lock, again and
 // again.
 func TestRedisClusterLossIsNoticed(t *testing.T) {
+	testutil.Long(t)
 	nodes := redistest.StartCluster(t)
 	url := "redis+cluster://" + nodes[0].Addr
 	f := backends.Fence{Term: 1, Epoch: 1}

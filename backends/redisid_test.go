@@ -13,6 +13,7 @@ import (
 	"github.com/lockcluster/lockcluster/backends"
 	"github.com/lockcluster/lockcluster/fsm/state"
 	"github.com/lockcluster/lockcluster/internal/redistest"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // marked returns the backend of a store with an id and the lock of pull 1, and
@@ -82,6 +83,7 @@ func TestRedisEmptied(t *testing.T) {
 // A part of a Redis Cluster that was emptied is noticed by who needs it, and by
 // who lists everything, even though the other parts are well.
 func TestRedisClusterPartEmptied(t *testing.T) {
+	testutil.Long(t)
 	nodes := redistest.StartCluster(t)
 	f := backends.Fence{Term: 1, Epoch: 1}
 	b, known, id := marked(t, "redis+cluster://"+nodes[0].Addr, f)

@@ -182,7 +182,7 @@ func TestRedisUnknownKeys(t *testing.T) {
 	}
 	b := mustOpen(t, backends.Options{Backend: "redis", URL: "redis://" + s.Addr})
 	bad, err := b.Unreadable(ctx)
-	if err != nil || len(bad) != 2 || bad[0].Key != "queue" || bad[1].Key != "pr/org/app/a/default/" {
+	if err != nil || len(bad) != 1 || bad[0].Key != "pr/org/app/a/default/" {
 		t.Errorf("listed %+v, %v", bad, err)
 	}
 	for _, req := range []lockcluster.Request{

@@ -87,7 +87,7 @@ func (s *boltStore) prepare() error {
 			return nil
 		}
 		if got := node.Get([]byte(keyFormat)); string(got) != format {
-			return fmt.Errorf("%w: its format %.16q is of another version of lockcluster: start that one", lockcluster.ErrInvalid, got)
+			return fmt.Errorf("%w: its format %.16q is of a newer version of lockcluster: start that one", lockcluster.ErrInvalid, got)
 		}
 		return nil
 	})

@@ -68,6 +68,14 @@ func (n *Node) noteAway(err error) {
 	}
 }
 
+// LostAt returns when this process last found that its Redis had lost acknowledged entries, zero if it never has.
+func (n *Node) LostAt() time.Time {
+	if at := n.lostAt.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}
+
 // follow brings the image up to what others have stored.
 func (n *Node) follow(ctx context.Context) error {
 	e, err := n.shared.Pull(ctx)
@@ -78,6 +86,8 @@ func (n *Node) follow(ctx context.Context) error {
 		if errors.Is(err, errLost) {
 			n.cfg.Logger.Warn("the Redis has lost locks that it had acknowledged; new fencing tokens are above all before")
 			n.noteLost()
+			now := time.Now()
+			n.lostAt.Store(&now)
 		}
 		all, cancel := context.WithTimeout(n.ctx, loadTimeout) // the callers' time may not be enough for any number of records
 		err = n.load(all)

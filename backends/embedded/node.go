@@ -55,6 +55,7 @@ type Node struct {
 	// nil otherwise. The next entry begins a term, and raises all counters above those of lost.
 	// Only the worker changes it.
 	lost         atomic.Pointer[known]
+	lostAt       atomic.Pointer[time.Time] // see [Node.LostAt]
 	queue        queue
 	leases       *leases.Expiry
 	tickets      tickets.Watch
@@ -157,6 +158,7 @@ const loadTimeout = 2 * time.Minute
 func (n *Node) expire() {
 	for n.ctx.Err() == nil {
 		t := n.currentTerm()
+		n.leases.Rescan() // entries of the term before may be lost
 		n.leases.Run(t.ctx, t.number)
 	}
 }

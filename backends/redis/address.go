@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -202,7 +203,15 @@ func (a *Address) GoString() string { return a.String() }
 // nothing but what it is asked to, HELLO, AUTH, SELECT and, with a name, that.
 func (a *Address) Client(name string, timeout time.Duration) redis.UniversalClient {
 	o := a.options
-	o.ClientName, o.DisableIdentity = name, true
+	o.DisableIdentity = true
+	if name != "" { // with ClientName a server without CLIENT would fail every connection
+		o.OnConnect = func(ctx context.Context, c *redis.Conn) error {
+			if err := c.ClientSetName(ctx, name).Err(); !isReply(err) {
+				return err
+			}
+			return nil
+		}
+	}
 	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 	o.DialTimeout, o.ReadTimeout, o.WriteTimeout = min(timeout, 2*time.Second), timeout, timeout
 	o.ContextTimeoutEnabled = true

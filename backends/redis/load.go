@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/backends/internal/store"
+	"github.com/lockcluster/lockcluster/internal/foreign"
 )
 
 // Load implements [store.Store].
@@ -18,11 +19,9 @@ func (s *server) Load(ctx context.Context) (store.Content, error) {
 	if err != nil {
 		return store.Content{}, store.Unavailable(fmt.Errorf("list the legacy redis: %w", err))
 	}
-	places := make([]store.Place, 0, len(keys))
-	for _, key := range keys {
-		if p, ok := placeOf(key); ok {
-			places = append(places, p)
-		}
+	places, err := s.candidates(ctx, keys)
+	if err != nil {
+		return store.Content{}, store.Unavailable(fmt.Errorf("read the legacy redis: %w", err))
 	}
 	c, err := s.Fetch(ctx, places)
 	if err != nil {
@@ -40,6 +39,45 @@ func (s *server) Load(ctx context.Context) (store.Content, error) {
 		}
 	}
 	return c, nil
+}
+
+// candidates returns the places of the keys that have one of Atlantis's forms or a side record.
+// All other keys belong to other programs and are not read.
+func (s *server) candidates(ctx context.Context, keys []string) ([]store.Place, error) {
+	var places []store.Place
+	others, slots := map[store.Place]bool{}, map[int]bool{}
+	for _, key := range keys {
+		switch p, ok := placeOf(key); {
+		case !ok:
+		case p.Kind != lockcluster.RecordDocument || foreign.IsPullStatusKey(key):
+			places = append(places, p)
+		default:
+			others[p], slots[s.slot(p)] = true, true
+		}
+	}
+	for some := range slices.Chunk(slices.Collect(maps.Keys(slots)), fetchChunk) {
+		var cmds []*redis.StringSliceCmd
+		err := s.pipelined(ctx, func(ctx context.Context, p redis.Pipeliner) {
+			for _, slot := range some {
+				cmds = append(cmds, p.HKeys(ctx, s.slotKey(sideKey, slot)))
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+		for _, cmd := range cmds {
+			fields, err := cmd.Result()
+			if err != nil {
+				return nil, err
+			}
+			for _, field := range fields {
+				if p, ok := store.ParseSideKey(field); ok && others[p] {
+					places = append(places, p)
+				}
+			}
+		}
+	}
+	return places, nil
 }
 
 // checkEmptied reads the marks of the slots whose records are gone: Load has read
@@ -112,6 +150,9 @@ func (s *server) fetchSome(ctx context.Context, places []store.Place, c *store.C
 		}
 		if e.Side, err = bytesOf(cmds[2*i+1]); err != nil {
 			return err
+		}
+		if at.Kind == lockcluster.RecordDocument && isWrongType(cmds[2*i].Err()) {
+			e = store.Entry{Value: []byte{}} // taken, and not by a document of ours
 		}
 		c.Entries[at] = e
 	}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -24,15 +25,32 @@ const (
 type Reader struct {
 	client  redis.UniversalClient
 	timeout time.Duration // of one exchange
+	whole   atomic.Bool   // the server is known to have all keys, see checkWhole
+
+	// shards reads the Redis Cluster that the server may turn out to be a node of; nil: that is an error.
+	shards  *Reader
+	sharded atomic.Bool // it has turned out so
 }
 
-// NewReader returns a reader, which connects when it is used.
+// NewReader returns a reader, which connects when it is used. If the address of a
+// single Redis names a node of a Redis Cluster, it reads the whole cluster.
 func NewReader(a *Address, timeout time.Duration) *Reader {
-	return &Reader{client: a.Client("", timeout), timeout: timeout}
+	r := &Reader{client: a.Client("", timeout), timeout: timeout}
+	if !a.IsCluster() && a.options.MasterName == "" {
+		cluster := *a
+		cluster.options.IsClusterMode = true
+		r.shards = NewReader(&cluster, timeout)
+	}
+	return r
 }
 
 // Close ends the connections.
-func (r *Reader) Close() error { return r.client.Close() }
+func (r *Reader) Close() error {
+	if r.shards != nil {
+		return errors.Join(r.client.Close(), r.shards.Close())
+	}
+	return r.client.Close()
+}
 
 // eachMaster calls f for every node that has keys, perhaps concurrently.
 func (r *Reader) eachMaster(ctx context.Context, f func(ctx context.Context, node redis.Cmdable) error) error {
@@ -66,10 +84,14 @@ func (r *Reader) slotRanges(ctx context.Context) ([]redis.ClusterSlot, error) {
 
 // Keys returns every key once, in order.
 func (r *Reader) Keys(ctx context.Context) ([]string, error) {
-	if _, ok := r.client.(*redis.ClusterClient); ok {
-		if _, err := r.slotRanges(ctx); err != nil {
-			return nil, err
-		}
+	if r.sharded.Load() {
+		return r.shards.Keys(ctx)
+	}
+	if err := r.checkWhole(ctx); errors.Is(err, errCluster) && r.shards != nil {
+		r.sharded.Store(true)
+		return r.shards.Keys(ctx)
+	} else if err != nil {
+		return nil, err
 	}
 	var mu sync.Mutex
 	var all []string
@@ -103,6 +125,9 @@ type Value struct {
 
 // Get returns the values of keys, without those that are gone.
 func (r *Reader) Get(ctx context.Context, keys []string) ([]Value, error) {
+	if r.sharded.Load() {
+		return r.shards.Get(ctx, keys)
+	}
 	all := make([]Value, 0, len(keys))
 	for some := range slices.Chunk(keys, fetchChunk) {
 		gets, ttls := make([]*redis.StringCmd, len(some)), make([]*redis.DurationCmd, len(some))

@@ -128,31 +128,40 @@ func (s *server) Raise(ctx context.Context, f store.Fence, c store.Claim) (chang
 	load, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	err = s.eachMaster(load, func(ctx context.Context, node redis.Cmdable) error { return raiseScript.Load(ctx, node).Err() })
-	if err != nil {
+	eval := raiseScript.EvalSha
+	if isReply(err) {
+		eval = raiseScript.Eval
+	} else if err != nil {
 		return false, store.Unavailable(fmt.Errorf("raise the fence: %w", err))
 	}
 	before := maps.Clone(s.handles)
 	slots := s.slots()
 	const chunk = 2048
 	for first := 0; first < slots; first += chunk {
-		if err := s.raiseSlots(ctx, f, c, id, first, min(first+chunk, slots)); err != nil {
+		if err := s.raiseSlots(ctx, eval, f, c, id, first, min(first+chunk, slots)); err != nil {
 			return false, err
 		}
 	}
 	return !maps.EqualFunc(before, s.handles, func(a, b handle) bool { return a.last == b.last }), nil
 }
 
+// evalFunc sends a script by its text or by its hash.
+type evalFunc func(ctx context.Context, c redis.Scripter, keys []string, args ...any) *redis.Cmd
+
 // raiseSlots raises the fences of some slots, in one exchange with each node.
-func (s *server) raiseSlots(ctx context.Context, f store.Fence, c store.Claim, id string, first, end int) error {
+func (s *server) raiseSlots(ctx context.Context, eval evalFunc, f store.Fence, c store.Claim, id string, first, end int) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	cmds, err := s.client.Pipelined(ctx, func(p redis.Pipeliner) error {
 		for slot := first; slot < end; slot++ {
 			keys, args := s.raiseArgs(f, c, id, slot)
-			raiseScript.EvalSha(ctx, p, keys, args...)
+			eval(ctx, p, keys, args...)
 		}
 		return nil
 	})
+	if !s.cluster && redis.HasErrorPrefix(err, "CROSSSLOT") {
+		err = errCluster
+	}
 	if err != nil {
 		return store.Unavailable(fmt.Errorf("raise the fence: %w", err))
 	}
@@ -386,7 +395,7 @@ func isFull(fields map[string]string) bool {
 func checkNode(ctx context.Context, node redis.Cmdable) error {
 	info, err := node.Info(ctx).Result() // before Redis 7 it takes at most one section
 	switch {
-	case redis.HasErrorPrefix(err, "NOPERM"):
+	case redis.HasErrorPrefix(err, "NOPERM"), redis.HasErrorPrefix(err, "unknown command"):
 		return nil
 	case err != nil:
 		return err
