@@ -44,7 +44,7 @@ func Check(v Values, site Site) error {
 }
 
 func check(v Values, site Site) Problems {
-	c := checker{Values: v}
+	c := checker{Values: v.For(site)}
 	if !v.is(nameEnabled, textFalse) { // else nothing of it counts
 		c.backend(site)
 		c.mode(site)
@@ -154,6 +154,9 @@ func (v Values) duration(name string) time.Duration {
 // Settings from before there was a mode say it in other ways; without a legacy
 // system their defaults ask for nothing.
 func impliedMode(v Values, site Site) string {
+	if site.Offline && v.Embedded() != "" {
+		site = Site{} // a process without a cluster has no legacy system at another node
+	}
 	switch {
 	case v.given(nameMode):
 		return v.text(nameMode)

@@ -16,9 +16,9 @@
 // settings ask of the migration state, [Change] what one change makes of them,
 // [Decode] their typed values, [Mapping] all of them for people.
 //
-// What is not built yet is accepted at its default and refused otherwise: a
+// What is not available is accepted at its default and refused otherwise: a
 // setting never looks as if it worked. No error repeats more of a file than
 // the one value that is wrong.
 //
-// All functions are pure and safe for concurrent use.
+// All functions but [Options.Retry] are pure, and all are safe for concurrent use.
 package bridge

@@ -2,8 +2,6 @@ package bridge
 
 import "strings"
 
-const notBuilt = "it is not built yet"
-
 // The feature flags had a second way into the environment, without any
 // separator: ATLANTIS_FEATURE_PRIORITYQUEUE.
 func featureEnv(name string) string {

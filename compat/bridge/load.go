@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"sort"
 	"strconv"
@@ -33,6 +34,9 @@ func Load(text []byte, file string, other func(key, value *yaml.Node)) (Values, 
 	case errors.Is(err, io.EOF):
 		return v, nil
 	case err != nil:
+		if line := tabLine(text, err); line > 0 {
+			return fail(line, "the line is indented with a tab: YAML allows only spaces")
+		}
 		line, text := yamlError(err)
 		return fail(line, "the file is not YAML: %s", text)
 	}
@@ -49,6 +53,33 @@ func Load(text []byte, file string, other func(key, value *yaml.Node)) (Values, 
 	r := reader{file: file, values: v, other: other}
 	r.mapping("", root)
 	return v, r.problems.asError()
+}
+
+// tabIndent matches indentation up to its last tab.
+var tabIndent = regexp.MustCompile(`(?m)^[ \t]*\t`)
+
+// tabLine returns the first line that is indented with a tab, if tabs are the cause of err; else 0.
+// The parser's own message may name another line, and not mention the tab.
+func tabLine(text []byte, err error) int {
+	at := tabIndent.FindIndex(text)
+	if at == nil {
+		return 0
+	}
+	if again := yaml.Unmarshal(tabIndent.ReplaceAll(text, []byte("  ")), new(yaml.Node)); again != nil && again.Error() == err.Error() {
+		return 0
+	}
+	return 1 + strings.Count(string(text[:at[0]]), "\n")
+}
+
+// quotesHint says what to change in a quoted value of a setting that is not text.
+func quotesHint(s *Setting, n *yaml.Node) string {
+	if n.Style&(yaml.SingleQuotedStyle|yaml.DoubleQuotedStyle) == 0 {
+		return ""
+	}
+	if _, err := s.Normal(n.Value); err != nil {
+		return "; without the quotes: " + err.Error()
+	}
+	return "; leave out the quotes"
 }
 
 // yamlError takes the line out of a parser's "yaml: line 3: ...".
@@ -157,7 +188,7 @@ func (r *reader) value(s *Setting, name string, n *yaml.Node) {
 		}
 		text = FormatCanary(rules)
 	} else if want := mismatch(s.Kind, n); want != "" {
-		r.report(n, name, "want %s, got %s", want, Describe(n))
+		r.report(n, name, "want %s, got %s%s", want, Describe(n), quotesHint(s, n))
 		return
 	}
 	if p := r.values.set(s, name, text, SourceFile, r.at(n)); p != nil {

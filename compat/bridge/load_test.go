@@ -125,7 +125,7 @@ func TestLoadRefused(t *testing.T) {
 		{"list for text", "enhanced-locking:\n  backend: [raft]", []string{"f.yaml:2: ", "want text, got a list"}},
 		{"alias", "locks: &a\n  retries: 3\nenhanced-locking: *a", []string{"f.yaml:3: enhanced-locking: want keys with values, got an alias"}},
 		{"bad canary rule", "enhanced-locking:\n  migration:\n    canary-criteria:\n    - project-name: a\n    - projekt: b", []string{"f.yaml:5: enhanced-locking.migration.canary-criteria", `no key "projekt"`}},
-		{"not built", "enhanced-locking:\n  metrics: true\n  retries: true", []string{"f.yaml:3: ", "retries", "not available in this version", "not built"}},
+		{"not available", "feature-flags:\n  health-checks: true\n  redis-backend: true", []string{"f.yaml:3: ", "redis-backend", "not available in this version"}},
 		{"twice", "locks:\n  retries: 3\n  retries: 3", []string{"f.yaml:3: locks.retries: is there twice"}},
 		{"twice by spelling", "enhanced-locking: {}\nenhanced_locking: {}", []string{"f.yaml:2: enhanced_locking: is there twice"}},
 		{"alias and canonical name disagree", "enhanced-locking:\n  metrics: true\n  feature-flags:\n    enhanced-metrics: false", []string{
@@ -183,7 +183,7 @@ func TestFromEnv(t *testing.T) {
 		"ATLANTIS_ENHANCED_LOCKING_MAX_QUEUE_SIZE=5":      "the length of a queue is fixed",
 		"ATLANTIS_LOCKS_TIMEOUT=30s":                      `did you mean "ATLANTIS_LOCK_TIMEOUT"?`,
 		"ATLANTIS_LOCK_TIMEOUT=30":                        "environment variable ATLANTIS_LOCK_TIMEOUT: want a time such as 30s",
-		"ATLANTIS_FEATURE_RETRYMECHANISM=true":            "not available in this version",
+		"ATLANTIS_FEATURE_REDISBACKEND=true":              "not available in this version",
 		"ATLANTIS_ENHANCED_LOCKING_MIGRATION_MODE=purple": "want legacy, shadow",
 	} {
 		if _, err := FromEnv([]string{entry}); err == nil || !strings.Contains(err.Error(), want) {

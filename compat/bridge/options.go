@@ -16,6 +16,7 @@ type Options struct {
 
 	AcquireTimeout time.Duration
 	AcquireRetries int
+	RetryHeld      bool // see [Options.Retry]
 
 	Compare        bool // mode shadow: compare the answers
 	LogComparisons bool // mode shadow: keep every difference
@@ -54,6 +55,7 @@ func Decode(settings map[string]string) Options {
 		Disabled:       v.is(nameEnabled, textFalse),
 		AcquireTimeout: v.duration(nameTimeout),
 		AcquireRetries: int(v.number(nameRetries)),
+		RetryHeld:      v.on(nameRetryHeld),
 		Compare:        v.on(nameCompare),
 		LogComparisons: v.on(nameLogging),
 		HealthCheck:    v.on(nameHealthCheck),

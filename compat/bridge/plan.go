@@ -27,7 +27,11 @@ type Plan struct {
 // left out. [Check] finds those that contradict each other.
 func Effective(settings map[string]string, site Site) Plan {
 	v, unread := FromSettings(settings)
-	p := effective(v, site)
+	usable := v.For(site)
+	p := effective(usable, site)
+	if len(usable) < len(v) {
+		p.note("%s", BackendIgnored)
+	}
 	for _, name := range unread {
 		p.note("%s is left out: this version does not understand it", name)
 	}

@@ -149,7 +149,7 @@ func TestContradictions(t *testing.T) {
 		{"automatic=true", alone, "needs a legacy system to go back to"},
 		{"automatic=true metrics=false", bolted, "enhanced-locking.metrics is false"},
 		{"backend=boltdb", Site{Nodes: 3}, "this cluster has 3"},
-		{"backend=boltdb", Site{Nodes: 1, Legacy: "redis"}, "leave --legacy-redis out"},
+		{"backend=redis redis=h:1", Site{Nodes: 1, Legacy: "redis"}, "leave --legacy-redis out"},
 		{"backend=boltdb mode=shadow", Site{Offline: true}, "shadow needs two lock systems"},
 		{"backend=redis", Site{}, "set enhanced-locking.redis-addr"},
 		{"backend=redis redis=h:1", alone, "names 3"},

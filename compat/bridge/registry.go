@@ -13,6 +13,7 @@ const migrationPrefix = enhancedPrefix + "migration."
 const (
 	nameTimeout       = "locks.timeout"
 	nameRetries       = "locks.retries"
+	nameRetryHeld     = enhancedPrefix + "retries"
 	nameEnabled       = enhancedPrefix + "enabled"
 	nameBackend       = enhancedPrefix + "backend"
 	nameRedis         = enhancedPrefix + "redis-addr"
@@ -75,7 +76,7 @@ var registry = []Setting{
 	{
 		Name: nameRetries, Kind: KindInt, Default: "3", max: retriesMax,
 		env: []string{"ATLANTIS_LOCK_RETRIES"}, envOnly: true,
-		Part: "acquire retries", Meaning: "how often an acquire that was not decided gets locks.timeout again; a lock held by another is an answer",
+		Part: "acquire retries", Meaning: "how often an acquire that was not decided gets locks.timeout again; with enhanced-locking.retries, also how often a held lock is retried",
 	},
 	{
 		Name: nameEnabled, Kind: KindBool, Default: textFalse,
@@ -105,9 +106,9 @@ var registry = []Setting{
 		Part:    "deadlock policy", Meaning: "which waiting request of a deadlock is cancelled; a lock that is held is never touched",
 	},
 	{
-		Name: enhancedPrefix + "retries", Kind: KindBool, Default: textFalse, Missing: notBuilt,
+		Name: nameRetryHeld, Kind: KindBool, Default: textFalse,
 		env:  []string{"ATLANTIS_FEATURE_RETRYMECHANISM"},
-		Part: "acquire retries", Meaning: "a refused acquire tries again by itself; how often says locks.retries",
+		Part: "acquire retries", Meaning: "\"locks acquire\" and the Go LegacyAdapter retry a held lock with backoff, within locks.retries and locks.timeout",
 	},
 	feature("metrics", true, "", "both systems are measured and compared; automatic rollback needs it", FeatureMetrics),
 

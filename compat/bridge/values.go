@@ -149,5 +149,19 @@ func (v Values) Embedded() string {
 	return ""
 }
 
+// BackendIgnored says why [Values.For] has left the backend out.
+const BackendIgnored = nameBackend + " boltdb has no effect beside a legacy system: the node runs as a Raft cluster of one"
+
+// For returns the values that count at a site. Backend boltdb, which the default configuration
+// block names, is left out on a single node with a legacy system: only Raft serves two systems.
+func (v Values) For(site Site) Values {
+	if v.Embedded() != backendBoltDB || site.Legacy == "" || site.Nodes > 1 {
+		return v
+	}
+	v = maps.Clone(v)
+	delete(v, nameBackend)
+	return v
+}
+
 // RedisURL returns the address of the Redis of backend redis, which may hold a password.
 func (v Values) RedisURL() string { return v.text(nameRedis) }

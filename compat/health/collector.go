@@ -66,11 +66,15 @@ func NewCollector() (*Collector, error) {
 
 // Collect takes over the figures of a node. The window gets what has happened
 // since the node's report before; the first report, and one after a long time, only count in
-// the totals, because nobody knows when their operations were.
+// the totals, because nobody knows when their operations were. A report that is older than
+// the node's latest adds nothing, but the next one counts even after a long time.
 func (c *Collector) Collect(node string, now Figures) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before := c.nodes[node]
+	if now.precedes(before.Figures) {
+		now = before.Figures
+	}
 	c.nodes[node] = nodeReport{now, time.Now()}
 	if time.Since(before.at) > reportGap {
 		return
@@ -83,6 +87,25 @@ func (c *Collector) Collect(node string, now Figures) {
 			of.slot(c.window.slotNow()).add(figures, before.Systems[s])
 		}
 	}
+}
+
+// precedes reports whether f was taken before later, from the same recorder.
+func (f Figures) precedes(later Figures) bool {
+	if !f.Start.Equal(later.Start) {
+		return false
+	}
+	for s, l := range later.Systems {
+		one := f.Systems[s]
+		if one.Errors < l.Errors || one.Micros < l.Micros {
+			return true
+		}
+		for op, n := range l.Operations {
+			if one.Operations[op].Count < n.Count {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // add adds the operations between two reports.

@@ -8,9 +8,10 @@ import (
 
 // What the health check calls incompatible, and what a problem only.
 const (
-	performanceRatioMin = 0.9 // legacy p95 / enhanced p95
-	errorRateRatioMax   = 1.1 // enhanced / legacy
-	memoryIncreaseMax   = 0.2 // enhanced / legacy - 1
+	performanceRatioMin = 0.9  // legacy p95 / enhanced p95
+	errorRateRatioMax   = 1.1  // enhanced / legacy
+	memoryIncreaseMax   = 0.2  // enhanced / legacy - 1
+	errorRateMax        = 0.05 // of the enhanced system, when the legacy one has too few samples
 )
 
 // LatencyMetrics are the latencies of one system over the window, in seconds.
@@ -24,8 +25,8 @@ type LatencyMetrics struct {
 	MeasuredAt time.Time `json:"measured_at"` // earlier than now when the system no longer serves
 }
 
-// MemoryMetrics are the bytes of this process in use while each system
-// decided, at the last look; zero if it did not yet.
+// MemoryMetrics are the bytes that each system uses; zero if that is unavailable. A [Monitor]
+// leaves both zero: a BoltDB file shares the node's process, and a Redis is outside of it.
 type MemoryMetrics struct {
 	LegacyBytes   uint64 `json:"legacy_bytes"`
 	EnhancedBytes uint64 `json:"enhanced_bytes"`
@@ -66,14 +67,15 @@ type PerformanceReport struct {
 	Recommendation     string  `json:"recommendation"`
 	// Comparable says that both systems had enough operations.
 	Comparable bool `json:"comparable"`
+	// MemoryUnavailable says that MemoryIncrease was not measured.
+	MemoryUnavailable bool `json:"memory_unavailable"`
 }
 
 // ComparePerformance compares the two systems and says what follows.
 func (m *CompatibilityMetrics) ComparePerformance() PerformanceReport {
-	r := PerformanceReport{LatencyImprovement: 1, MemoryIncrease: 1, ErrorRateChange: 1}
-	if v, ok := m.memoryRatio(); ok {
-		r.MemoryIncrease = v
-	}
+	r := PerformanceReport{LatencyImprovement: 1, ErrorRateChange: 1}
+	memory, measured := m.memoryRatio()
+	r.MemoryIncrease, r.MemoryUnavailable = memory, !measured
 	if missing := m.missing(); missing != "" {
 		r.Recommendation = "Collect more samples before deciding: " + missing + "."
 		return r
@@ -172,7 +174,8 @@ func NewCompatibilityChecker(metrics func() CompatibilityMetrics) *Compatibility
 }
 
 // HealthCheck says whether the enhanced system behaves as the legacy one did.
-// With too few samples it is compatible: nothing speaks against it.
+// With too few samples of its own it is compatible: nothing speaks against it.
+// With too few legacy samples only its own error rate counts.
 func (c *CompatibilityChecker) HealthCheck() HealthStatus {
 	m := c.metrics()
 	h := HealthStatus{Compatible: true, Issues: []string{}, Metrics: map[string]float64{
@@ -193,6 +196,8 @@ func (c *CompatibilityChecker) HealthCheck() HealthStatus {
 			h.incompatible(fmt.Sprintf("error rate increase: enhanced / legacy is %.2f, above %.1f (%d of %d and %d of %d failed)", ratio, errorRateRatioMax,
 				m.ErrorRates.EnhancedErrors, m.ErrorRates.EnhancedOperations, m.ErrorRates.LegacyErrors, m.ErrorRates.LegacyOperations))
 		}
+	} else if e := m.ErrorRates; e.EnhancedOperations >= m.MinSamples && e.EnhancedRate > errorRateMax {
+		h.incompatible(fmt.Sprintf("error rate: %d of %d operations of the enhanced system failed, above %.0f %%", e.EnhancedErrors, e.EnhancedOperations, 100*errorRateMax))
 	}
 	if ratio, ok := m.memoryRatio(); ok {
 		h.Metrics["memory_increase"] = ratio - 1

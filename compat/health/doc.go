@@ -6,9 +6,8 @@
 // a [Collector] on the leader adds up those of all nodes.
 // A [Monitor] looks at it from time to time and keeps what a comparison needs:
 // the course of both systems, the last figures of a system that no longer
-// serves, and the memory that was in use under each. [CompatibilityChecker]
-// says whether the enhanced system may go on, and [RollbackController] acts on
-// that. [API] answers over HTTP.
+// serves. [CompatibilityChecker] says whether the enhanced system may go on,
+// and [RollbackController] acts on that. [API] answers over HTTP.
 //
 // All figures come from what clients asked for. Nothing here takes a lock: a
 // test lock in the space that Atlantis uses could stop somebody's work.

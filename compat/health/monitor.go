@@ -3,7 +3,6 @@ package health
 import (
 	"cmp"
 	"context"
-	"runtime/metrics"
 	"sync"
 	"time"
 
@@ -30,8 +29,7 @@ type MonitorConfig struct {
 	Interval   time.Duration // between two points of the course (10 s)
 	Window     time.Duration // what a figure is taken over (1 min)
 	MinSamples uint64        // below, a window says nothing (50)
-	// Active returns the system that decides now; unset when that differs from
-	// key to key. It must not block.
+	// Active has no effect.
 	Active func() lockcluster.System
 	// Divergences returns how many differences between the systems were found
 	// so far. Nil if nobody compares.
@@ -45,7 +43,6 @@ type Monitor struct {
 	mu        sync.Mutex // guards what follows
 	points    []Point    // oldest first, at most pointsMax
 	baselines map[lockcluster.System]baseline
-	memory    MemoryMetrics
 }
 
 // baseline is the last window of a system that had enough samples.
@@ -76,9 +73,6 @@ func NewMonitor(cfg MonitorConfig) *Monitor {
 	cfg.Interval = cmp.Or(cfg.Interval, 10*time.Second)
 	cfg.Window = cmp.Or(cfg.Window, DefaultWindow)
 	cfg.MinSamples = cmp.Or(cfg.MinSamples, DefaultMinSamples)
-	if cfg.Active == nil {
-		cfg.Active = func() lockcluster.System { return 0 }
-	}
 	if cfg.Divergences == nil {
 		cfg.Divergences = func() uint64 { return 0 }
 	}
@@ -111,7 +105,6 @@ func (m *Monitor) Sample() {
 		EnhancedOperations: enhanced.Count, EnhancedErrors: enhanced.Errors,
 		Divergences: m.cfg.Divergences(),
 	}
-	active, live := m.cfg.Active(), liveHeap()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.points) == pointsMax {
@@ -120,12 +113,6 @@ func (m *Monitor) Sample() {
 	m.points = append(m.points, p)
 	m.keep(now, lockcluster.SystemLegacy, legacy)
 	m.keep(now, lockcluster.SystemEnhanced, enhanced)
-	switch active {
-	case lockcluster.SystemLegacy:
-		m.memory.LegacyBytes = live
-	case lockcluster.SystemEnhanced:
-		m.memory.EnhancedBytes = live
-	}
 }
 
 // speaks reports whether w says how s does now: it has enough operations, and
@@ -138,17 +125,6 @@ func (m *Monitor) keep(now time.Time, s lockcluster.System, w Window) {
 	if m.speaks(s, w) {
 		m.baselines[s] = baseline{at: now, window: w}
 	}
-}
-
-// liveHeap returns how many bytes the last garbage collection found in use, or
-// zero before the first.
-func liveHeap() uint64 {
-	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(s)
-	if s[0].Value.Kind() != metrics.KindUint64 {
-		return 0
-	}
-	return s[0].Value.Uint64()
 }
 
 // Window returns the recent operations of system s, as its [Source] has them.
@@ -175,12 +151,8 @@ func (m *Monitor) Series() []Point {
 // few operations in the window are from the last time that it had enough.
 func (m *Monitor) Metrics() CompatibilityMetrics {
 	legacy, enhanced := m.latest(lockcluster.SystemLegacy), m.latest(lockcluster.SystemEnhanced)
-	m.mu.Lock()
-	memory := m.memory
-	m.mu.Unlock()
 	c := CompatibilityMetrics{
 		LegacyLatency: latencyOf(legacy), EnhancedLatency: latencyOf(enhanced),
-		MemoryUsage: memory,
 		ErrorRates: ErrorMetrics{
 			LegacyOperations: legacy.window.Count, LegacyErrors: legacy.window.Errors, LegacyRate: legacy.window.ErrorRatio(),
 			EnhancedOperations: enhanced.window.Count, EnhancedErrors: enhanced.window.Errors, EnhancedRate: enhanced.window.ErrorRatio(),

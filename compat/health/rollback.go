@@ -56,6 +56,9 @@ type RollbackEvent struct {
 type RollbackConfig struct {
 	Source   HealthSource
 	Switcher Switcher
+	// Enhanced reports whether the enhanced system decides beside a legacy one, whichever
+	// node leads. Its failures count for as long as it does. Nil: [Switcher.State].
+	Enhanced func() bool
 	Policy   RollbackPolicy
 	Metrics  *MigrationMetrics // nil: counts are only kept
 	// OnEvent is called once for every event, on the goroutine of
@@ -92,6 +95,9 @@ func NewRollbackController(cfg RollbackConfig) (*RollbackController, error) {
 			return nil, err
 		}
 		cfg.Metrics = m
+	}
+	if cfg.Enhanced == nil {
+		cfg.Enhanced = cfg.Switcher.State
 	}
 	if cfg.OnEvent == nil {
 		cfg.OnEvent = func(RollbackEvent) {}
@@ -131,7 +137,7 @@ func (c *RollbackController) MonitorAndRollback(ctx context.Context) {
 }
 
 func (c *RollbackController) check(ctx context.Context) {
-	reason := c.reason(c.cfg.Switcher.State(), time.Now())
+	reason := c.reason(c.cfg.Enhanced(), c.cfg.Switcher.State(), time.Now())
 	if reason == "" {
 		return
 	}
@@ -145,16 +151,17 @@ func (c *RollbackController) check(ctx context.Context) {
 }
 
 // reason returns why to roll back now, empty if not.
-func (c *RollbackController) reason(active bool, now time.Time) string {
+func (c *RollbackController) reason(enhanced, active bool, now time.Time) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !active {
+	if !enhanced {
 		c.activeSince = time.Time{}
+	} else if c.activeSince.IsZero() {
+		c.activeSince = now // what was before belongs to another incident
+	}
+	if !enhanced || !active {
 		c.setFrozen(false)
 		return ""
-	}
-	if c.activeSince.IsZero() {
-		c.activeSince = now // what was before belongs to another incident
 	}
 	if c.frozen || !c.policy.Enabled || now.Before(c.cooldownUntil) {
 		return ""

@@ -29,6 +29,7 @@ import (
 // its defects. Others have tests of their own: reads that look at every key (below), a failed system that another
 // one replaces (below), and pull requests of one project that different systems decide about (internal/e2e).
 func TestDefectsOfTheFirstImplementation(t *testing.T) {
+	testutil.Long(t)
 	t.Run("raft", testDefects)
 	for _, backend := range []string{"boltdb", "redis"} {
 		t.Run(backend, func(t *testing.T) {
@@ -394,6 +395,7 @@ func TestRedisIsNotScanned(t *testing.T) {
 // While the system that decides does not answer, no other one grants its locks, and the health check does not
 // repeat what it found before.
 func TestFailedSystemIsNotReplaced(t *testing.T) {
+	testutil.Long(t)
 	legacy := redistest.Start(t)
 	moving := e2e.Setup{Nodes: 3, Args: func(string) []string { return []string{"--legacy-redis", "redis://" + legacy.Addr + "/0"} }}.Start(t)
 	admin := dial(t, moving.GRPC()...)

@@ -2,6 +2,7 @@ package locking
 
 import (
 	"context"
+	"errors"
 
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/compat/bridge"
@@ -9,7 +10,7 @@ import (
 
 // LegacyAdapter is a [LockManager] for code that was written for Atlantis's locks, with the settings
 // "locks.timeout" and "locks.retries". They say how long a decision may take, never how long a
-// lock lives.
+// lock lives. With "enhanced-locking.retries" it retries a held lock, see [bridge.Options.Retry].
 type LegacyAdapter struct {
 	LockManager
 	options bridge.Options
@@ -32,5 +33,12 @@ func (a *LegacyAdapter) LockWithCompat(
 ) (*compat.EnhancedLock, error) {
 	ctx, cancel := context.WithTimeout(ctx, options.AcquireLimit())
 	defer cancel()
-	return a.LockManager.Lock(ctx, project, workspace, user)
+	lock, err := a.LockManager.Lock(ctx, project, workspace, user)
+	if errors.Is(err, ErrHeld) {
+		options.Retry(ctx, func() bool {
+			lock, err = a.LockManager.Lock(ctx, project, workspace, user)
+			return errors.Is(err, ErrHeld)
+		})
+	}
+	return lock, err
 }

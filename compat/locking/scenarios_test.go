@@ -19,6 +19,7 @@ import (
 	"github.com/lockcluster/lockcluster/compat/bridge"
 	"github.com/lockcluster/lockcluster/compat/locking"
 	"github.com/lockcluster/lockcluster/internal/e2e"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 	"github.com/lockcluster/lockcluster/migration"
 )
 
@@ -164,6 +165,7 @@ func TestMixedModeOperation(t *testing.T) {
 // The cluster switches between Atlantis's own store and the enhanced system, back and forth, and then
 // shares the projects out between them, all under load.
 func TestMigrationStress(t *testing.T) {
+	testutil.Long(t)
 	file := filepath.Join(t.TempDir(), "atlantis.db")
 	if _, err := migration.WriteBolt(t.Context(), nil, migration.ExportOptions{File: file}); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/fsm/state"
 	"github.com/lockcluster/lockcluster/internal/backpressure"
+	"github.com/lockcluster/lockcluster/internal/kept"
 )
 
 // System is the node as the server needs it. All methods may be called from many
@@ -72,8 +73,15 @@ type Config struct {
 	// OtherReadings asks the other nodes for their [Readings.Ask]; all is false if
 	// one of them does not answer. nil: there are no others.
 	OtherReadings func(ctx context.Context, host, namespace, key string) (found []compat.Reading, all bool)
+	// Kept receives the locks that a DEL may have been meant to release and did not. nil: they are only logged.
+	Kept *kept.Table
+	// Ready returns why this node cannot serve locks; INFO then does not call it a master. nil: it always can.
+	Ready func(ctx context.Context) error
 	// Nodes lists the cluster. nil: this node alone.
 	Nodes func() []Node
+	// Upgraded reports whether all nodes are at log level 9 or above. Until then SCAN and GET treat the lock of an
+	// owner id like any other, because a client may send each to a different node. nil: they are.
+	Upgraded func() bool
 
 	Logger     *slog.Logger          // nil: discards
 	Registerer prometheus.Registerer // nil: no metrics
@@ -99,6 +107,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Users == nil {
 		c.Users = auth.NewUsers(true)
+	}
+	if c.Upgraded == nil {
+		c.Upgraded = func() bool { return true }
 	}
 	if c.Readings == nil {
 		c.Readings = NewReadings()

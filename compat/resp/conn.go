@@ -13,6 +13,7 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/auth"
 	"github.com/lockcluster/lockcluster/internal/backpressure"
+	"github.com/lockcluster/lockcluster/internal/plainport"
 )
 
 // conn is one connection. Its own goroutine uses everything; the server's clock
@@ -77,6 +78,9 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.guard = guard{
 		r: nc, sizeMax: s.cfg.ValueSizeMax, authenticated: c.authenticated,
 		take: c.take, give: s.cfg.Budget.Give, progress: &c.progress, received: s.metrics.received,
+	}
+	if s.cfg.Certificates == nil {
+		c.guard.r = plainport.Watch(nc, "Redis", "-ERR this port does not use TLS\r\n", s.log)
 	}
 	c.out = writer{conn: nc, budget: s.cfg.Budget, progress: &c.progress, sent: s.metrics.sent}
 	c.deadline = deadline{parent: s.ctx, gone: func() bool { return closedByClient(nc) }}

@@ -10,7 +10,7 @@ import (
 
 // The table of commands in the documentation has every command, and no other.
 func TestDocumentedCommands(t *testing.T) {
-	text, err := os.ReadFile("../../docs/REDIS.md")
+	text, err := os.ReadFile("../../docs/REDIS-COMMANDS.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -57,11 +57,12 @@ func (c *conn) askAhead(keys [][]byte) {
 
 // meansElsewhere is [conn.means] by what the other nodes know: a pool's connections
 // may end at several nodes, and a client goes to another one when its own is away.
-// token is what the client has read here, zero for nothing. If it is known to mean that,
-// another node may only say that this DEL is a repetition: what somebody has read there
-// meanwhile is not meant. unconfirmed is this node's [compat.Reading.Unconfirmed].
+// token is what the client has read here, zero for nothing. A newer grant that its address has
+// just read through another node replaces that, as it would on one node, unless this very connection has
+// read the lock: then another node may only say that this DEL is a repetition. unconfirmed is this node's [compat.Reading.Unconfirmed].
 func (c *conn) meansElsewhere(n name, token lockcluster.Token, unconfirmed bool) meaning {
 	m, read, followsRead := meaning{token: token}, c.hasRead(n), c.followsRead(n)
+	own := c.hasReadItself(n) || c.followsGet(n)
 	heard, asked := c.heard[n]
 	if !asked && c.s.cfg.OtherReadings != nil {
 		heard = c.askOthers(n)
@@ -72,7 +73,7 @@ func (c *conn) meansElsewhere(n name, token lockcluster.Token, unconfirmed bool)
 			c.noteDeleted(n, other.Deleted)
 			return meaning{token: other.Deleted, repeated: true}
 		}
-		if !read && m.token.Less(other.Read) {
+		if (!read || other.JustRead && !own) && m.token.Less(other.Read) {
 			m.token = other.Read
 		}
 		unconfirmed, followsRead = unconfirmed || other.Unconfirmed, followsRead || other.JustRead
@@ -93,6 +94,19 @@ func (c *conn) meansElsewhere(n name, token lockcluster.Token, unconfirmed bool)
 		}
 	}
 	return m
+}
+
+// isSpent reports whether this client's address has itself released the grant token of n through this node.
+// A pool's DEL that does not follow a GET on its connection may then follow one through another node.
+func (c *conn) isSpent(n name, token lockcluster.Token) bool {
+	if !c.goRedis || c.followsGet(n) {
+		return false
+	}
+	r := c.s.cfg.Readings
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	last := r.deleted.marks[reading{c.host, c.namespace, n}]
+	return last.released && last.token == token
 }
 
 // mayHaveRead reports whether this client may have read a grant of n, or made it, through any node.

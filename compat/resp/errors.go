@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/lockcluster/lockcluster"
 )
@@ -79,18 +78,6 @@ func errorf(format string, args ...any) reply { return errReply(fmt.Sprintf(form
 
 func wrongArgs(command string) reply {
 	return errorf("ERR wrong number of arguments for '%s' command", command)
-}
-
-// heldBy names the holder of a lock to whoever wanted it.
-func heldBy(l *lockcluster.Lock) reply {
-	if l.Kind == lockcluster.KindMaintenance {
-		return errorf("LOCKED nobody gets this lock during a maintenance, begun by %s at %s: %s", singleLine(l.User), l.AcquiredAt.UTC().Format(time.RFC3339), singleLine(l.Reason))
-	}
-	return errorf("LOCKED held by %s since %s", l.Owner, l.AcquiredAt.UTC().Format(time.RFC3339))
-}
-
-func commandHeld(l *lockcluster.CommandLock) reply {
-	return errorf("LOCKED the %s command has been locked since %s", l.Name, l.LockedAt.UTC().Format(time.RFC3339))
 }
 
 // singleLine makes text fit for one line of an error reply.

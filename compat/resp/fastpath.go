@@ -9,6 +9,7 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/refusal"
 )
 
 // The commands that Atlantis lives on, on the shortest way: one read or one
@@ -24,12 +25,15 @@ type getter struct {
 	value []byte
 	token lockcluster.Token
 	text  string // a lock's present key text
+
+	refusal string             // the error that Atlantis gets instead of a lock's value
+	locks   []lockcluster.Lock // of the pull request, if the value is its status
 }
 
 func (g *getter) bind(c *conn) { g.c, g.f = c, g.look }
 
 func (g *getter) look(r state.Reader, _ uint64) {
-	g.found, g.value = false, nil
+	g.found, g.value, g.refusal, g.locks = false, nil, "", nil
 	switch ns := g.c.namespace; g.n.kind {
 	case lockcluster.RecordLock:
 		if l := FindLock(r, ns, g.n.key); l != nil {
@@ -42,7 +46,7 @@ func (g *getter) look(r state.Reader, _ uint64) {
 		}
 	case lockcluster.RecordDocument:
 		if d := state.GetDocument(r, ns, g.n.key); d != nil {
-			g.found, g.value = true, d.Value
+			g.found, g.value, g.locks = true, d.Value, locksOf(r, ns, pullOf(d.Key), d.Value)
 		}
 	}
 }
@@ -50,6 +54,7 @@ func (g *getter) look(r state.Reader, _ uint64) {
 func (g *getter) take(l *lockcluster.Lock) {
 	g.found, g.value, g.text = true, compat.ShownValue(l), l.Key.Text()
 	g.token = l.Token
+	g.refusal, _ = refusal.OfGet(l)
 }
 
 // read fills g with what is under n.
@@ -60,15 +65,23 @@ func (g *getter) read(n name) error {
 
 func cmdGet(c *conn, args [][]byte) reply {
 	g := &c.get
-	n := nameOf(args[1])
+	n, listed := nameOf(args[1]), false
+	if n.kind == lockcluster.RecordLock {
+		var own string
+		if own, listed = refusal.CutScanKey(string(args[1])); listed {
+			n = nameOf([]byte(own))
+		}
+	}
 	if err := g.read(n); err != nil {
 		return failure(err, false)
 	}
-	if n.isDocument() {
-		if !g.found {
-			return replyNull
-		}
+	switch {
+	case !g.found && (listed || n.isDocument()):
+		return replyNull
+	case listed:
 		return bulk(g.value)
+	case n.isDocument():
+		return bulk(shownDocument(n.key, g.value, g.locks))
 	}
 	if !g.found && c.reserve(n) {
 		c.s.metrics.secondLooks.Inc()
@@ -79,6 +92,9 @@ func cmdGet(c *conn, args [][]byte) reply {
 	if !g.found {
 		c.forget(n)
 		return replyNull
+	}
+	if c.goRedis && g.refusal != "" && c.s.cfg.Upgraded() {
+		return errReply(g.refusal)
 	}
 	if n.kind == lockcluster.RecordLock {
 		n.key = g.text
@@ -135,6 +151,9 @@ func (c *conn) set(args [][]byte, value []byte, a setArgs) reply {
 	req, bad := s.setRequest(n, value, a)
 	if bad.isError() {
 		return bad
+	}
+	if put, ok := req.(lockcluster.PutDocument); ok && a == (setArgs{command: "set"}) && isStatus(put.Key, put.Value) {
+		return c.attempts(args[1], func() (reply, bool) { return c.setStatus(put) })
 	}
 	res, err := c.do(req)
 	if !n.isDocument() {
@@ -265,6 +284,9 @@ func (c *conn) del(key []byte) reply {
 			res, err = c.delGrant(n, token)
 		}
 	}
+	if err != nil {
+		c.s.reportFailedDel(c.namespace, n, token, err)
+	}
 	switch {
 	case errors.Is(err, lockcluster.ErrOutcomeUnknown) && !token.IsZero():
 		return failure(err, true) // see noteRepetition
@@ -280,6 +302,7 @@ func (c *conn) del(key []byte) reply {
 	case res.Status == lockcluster.StatusNotHolder:
 		c.noteKept()
 		if there, ok := tokenOf(&res); ok && (!c.goRedis || !meant.repeated || token == noGrant || c.mayHaveRead(n, there)) {
+			c.s.reportKept(c.namespace, n, &res)
 			return errReply(textKept) // 0 would say that there is none
 		}
 	case res.Status == lockcluster.StatusReleased:
@@ -312,7 +335,7 @@ func (c *conn) delGrant(n name, token lockcluster.Token) (lockcluster.Result, er
 // do has the system decide a request of the running command. That checks once more whether its sender may.
 func (c *conn) do(req lockcluster.Request) (lockcluster.Result, error) {
 	c.decided = true
-	return c.s.sys.Do(&c.request, lockcluster.RequestID{}, req)
+	return c.decide(req)
 }
 
 // delOld removes the lock that a key in the old form means.

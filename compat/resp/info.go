@@ -131,9 +131,15 @@ func infoStats(c *conn, b *infoText) error {
 	return nil
 }
 
-// infoReplication calls every node a master: each takes writes.
-func infoReplication(_ *conn, b *infoText) error {
-	b.field("role", "master")
+// infoReplication calls every ready node a master: each takes writes. Any other node looks like a
+// replica without its master, which the usual Redis health checks reject.
+func infoReplication(c *conn, b *infoText) error {
+	if ready := c.s.cfg.Ready; ready != nil && ready(&c.request) != nil {
+		b.field("role", "slave")
+		b.field("master_link_status", "down")
+	} else {
+		b.field("role", "master")
+	}
 	b.field("connected_slaves", 0)
 	return nil
 }

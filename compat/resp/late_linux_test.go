@@ -189,6 +189,7 @@ func (l *lateSocket) close() { _ = l.c.Close() }
 // A pipeline that takes several reads is as late as its beginning: if its client has gone, none of its writes is carried
 // out; if it waits, all are, once.
 func TestLongPipelineAfterSilence(t *testing.T) {
+	testutil.Long(t)
 	s := mustOpen(t, newSystem(t))
 	silence := func() { time.Sleep(lateAfter + 200*time.Millisecond) }
 	begins := map[string][]string{"a read": {"get", "a"}, "a write": {"set", "a", "b"}, "a transaction": {"multi"}}
@@ -879,6 +880,7 @@ func TestRepeatedPipeline(t *testing.T) {
 // A write that waits for a leader, or for its script, is not carried out once its
 // client has closed the connection.
 func TestWriteOfClosedConnection(t *testing.T) {
+	testutil.Long(t)
 	sys := newSystem(t)
 	s := mustOpen(t, sys)
 	other := newClient(t, s)

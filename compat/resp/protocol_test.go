@@ -155,6 +155,7 @@ func TestPipelineOfLargeValues(t *testing.T) {
 // A client that holds memory and does not go on is disconnected, at once when
 // another one needs the memory: with an answer unread, with a command half sent.
 func TestStalledClients(t *testing.T) {
+	testutil.Long(t)
 	for name, c := range map[string]struct {
 		stall time.Duration
 		text  string
@@ -193,6 +194,7 @@ func TestStalledClients(t *testing.T) {
 
 // A client that reads slowly gets a large answer, however long it takes in all.
 func TestSlowButReading(t *testing.T) {
+	testutil.Long(t)
 	const limit = 1500 * time.Millisecond // a busy machine may keep the client from reading for long
 	s := mustOpen(t, newSystem(t), func(c *Config) { c.StallLimit = limit })
 	w := dialWire(t, s.Addr().String())

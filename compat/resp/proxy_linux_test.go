@@ -69,6 +69,7 @@ func (p *proxy) answer(client, server net.Conn, isFirst bool) {
 // A proxy has confirmed the answer to a DEL, and has not passed it on. The repeated DEL
 // keeps the lock that the next pull request has taken through the same proxy.
 func TestRepeatedDelBehindProxy(t *testing.T) {
+	testutil.Long(t)
 	for name, test := range map[string]struct {
 		repeated   int  // node
 		cut, plain bool // plain: another client than go-redis

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/refusal"
 )
 
 // The commands that only read. Each serves a connection and a script.
@@ -124,11 +125,30 @@ func dataScan(s *session, args [][]byte) reply {
 		if list = s.matching(pattern); list.isError() {
 			return list
 		}
-		if _, frees := exactRepo(pattern); frees && s.goRedis && s.tx == nil {
-			list.keys, next = page(list.keys, cursor)
+		if _, frees := exactRepo(pattern); (frees || pattern == listPattern) && s.goRedis && s.tx == nil {
+			if s.useScanKeys(list.keys); frees {
+				list.keys, next = page(list.keys, cursor)
+			}
 		}
 	}
 	return array(bulkText(strconv.FormatUint(next, 10)), list)
+}
+
+// listPattern is the SCAN pattern with which Atlantis lists all locks.
+const listPattern = "pr*"
+
+// useScanKeys replaces the key of each lock by one that Atlantis can read; see [refusal.ScanKey].
+func (s *session) useScanKeys(keys []string) {
+	if !s.s.cfg.Upgraded() {
+		return
+	}
+	for i, key := range keys {
+		if text, ok := strings.CutPrefix(key, lockPrefix); ok {
+			if l := state.GetLock(s.reader(), s.ns, text); l != nil {
+				keys[i] = refusal.ScanKey(l)
+			}
+		}
+	}
 }
 
 // pagesMax bounds how often a client has to ask for the next page.
@@ -164,7 +184,7 @@ func page(keys []string, cursor uint64) (some []string, next uint64) {
 
 // dataTTL answers TTL, PTTL, EXPIRETIME and PEXPIRETIME: -2 for no such key,
 // -1 for one that does not expire. The time is what the wall clock tells; the
-// leader's own clock decides, and a new leader counts the whole TTL anew.
+// leader's own clock decides, and time without a leader does not count.
 func dataTTL(s *session, args [][]byte) reply {
 	n := nameOf(args[1])
 	if !n.isDocument() {

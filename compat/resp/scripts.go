@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/compat/resp/script"
 )
 
@@ -18,7 +19,7 @@ const (
 
 // unlockIfOwnedSHA names the script by which Atlantis releases the lock of a pull request. It checks whose lock
 // is there, also when it is repeated.
-const unlockIfOwnedSHA = "c09313c9247bdb6383a96b527fe8492ef19a1eeb"
+const unlockIfOwnedSHA = compat.UnlockScriptSHA
 
 // scriptCache keeps the scripts that this node has seen. When it is full the
 // oldest go; their senders get NOSCRIPT and send the text again.
@@ -167,6 +168,9 @@ func cmdEval(c *conn, args [][]byte) reply {
 			}
 			if s.tx.full {
 				return errReply(errTxFull), true
+			}
+			if call.script.SHA == unlockIfOwnedSHA {
+				keepForReplan(s.tx.requests)
 			}
 			rep := fromScript(&out)
 			if !c.hold(rep.size()) {

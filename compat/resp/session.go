@@ -165,7 +165,7 @@ func (s *session) lock(n *name) (there present, ok bool) {
 func (s *session) value(n *name) (data []byte, ok bool) {
 	if n.isDocument() {
 		if d := s.document(n.key); d != nil {
-			return d.Value, true
+			return shownDocument(d.Key, d.Value, locksOf(s.reader(), s.ns, pullOf(d.Key), d.Value)), true
 		}
 		return nil, false
 	}

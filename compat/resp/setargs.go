@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/compat"
+	"github.com/lockcluster/lockcluster/internal/refusal"
 )
 
 // setArgs is what a SET asks for.
@@ -148,9 +149,9 @@ func setReply(res *lockcluster.Result, a setArgs) reply {
 		case res.Status == lockcluster.StatusAlreadyHeld:
 			return replyOK
 		case res.Lock != nil:
-			return heldBy(res.Lock)
+			return errReply(refusal.Held(res.Lock))
 		case res.CommandLock != nil:
-			return commandHeld(res.CommandLock)
+			return errReply(refusal.CommandHeld(res.CommandLock))
 		}
 		return errReply("LOCKED held by another")
 	case lockcluster.StatusNotStored:

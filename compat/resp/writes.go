@@ -133,6 +133,7 @@ func (s *session) deleted(n name, res lockcluster.Result) reply {
 	switch token, ok := tokenOf(&res); {
 	case res.Status == lockcluster.StatusNotHolder:
 		s.kept = true
+		s.s.reportKept(s.ns, n, &res)
 	case res.Status == lockcluster.StatusReleased && ok:
 		s.released = append(s.released, grant{n, token})
 	}
