@@ -89,6 +89,7 @@ func (w *writer) run(stop <-chan struct{}) error {
 // one committed state: the pair of locks that each transaction moves together
 // is of one pull request.
 func TestImportWhileWritten(t *testing.T) {
+	testutil.Long(t)
 	for _, c := range []struct {
 		name     string
 		noSync   bool

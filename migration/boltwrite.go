@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockcluster/lockcluster/internal/boltfile"
 	"github.com/lockcluster/lockcluster/internal/fsync"
+	"github.com/lockcluster/lockcluster/internal/userfile"
 )
 
 // The errors of the place of a new file.
@@ -76,18 +77,12 @@ func WriteBolt(ctx context.Context, records []SourceRecord, o ExportOptions) (ou
 
 // checkPlace returns an error for a place that may not be written to.
 func checkPlace(path string, overwrite bool) error {
-	info, err := os.Lstat(path)
+	info, err := userfile.Target(path)
 	switch {
-	case errors.Is(err, os.ErrNotExist):
-		dir := filepath.Dir(path)
-		if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("there is no directory %s: make it, or give another name", dir)
-		}
-		return nil
+	case info == nil:
+		return err
 	case err != nil:
-		return fmt.Errorf("look at the file's place: %w", err)
-	case !info.Mode().IsRegular():
-		return fmt.Errorf("%s: %w, and is no regular file: give another name", path, ErrExists)
+		return fmt.Errorf("%w: %w", ErrExists, err)
 	case !overwrite:
 		return fmt.Errorf("%s: %w: give another name, or replace it with --overwrite", path, ErrExists)
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/pullstatus"
+	"github.com/lockcluster/lockcluster/internal/userfile"
 )
 
 // Left is a record of the cluster that an atlantis.db has no place for.
@@ -175,10 +177,16 @@ func (e *exporter) document(d *lockcluster.Document) {
 	case key != d.Key:
 		e.skip(KindDocument, d.Key, "it is the status of another pull request than its key says")
 	default:
+		var locks []lockcluster.Lock
+		state.ListLocks(e.view, d.Namespace, state.LockFilter{Repo: rec.Repo, Pull: rec.Pull}, func(l *lockcluster.Lock) bool {
+			locks = append(locks, *l)
+			return true
+		})
+		value := pullstatus.Export(d.Value, locks)
 		e.digests = append(e.digests, digestOf(PlanRecord{
-			Bucket: BucketPulls, Identity: key, Request: lockcluster.PutDocument{Value: d.Value},
+			Bucket: BucketPulls, Identity: key, Request: lockcluster.PutDocument{Value: value},
 		}))
-		e.add(BucketPulls, key, d.Value)
+		e.add(BucketPulls, key, value)
 	}
 }
 
@@ -260,6 +268,9 @@ func ParseTarget(to string) (file string, err error) {
 	file, ok := parseBolt(to)
 	if !ok {
 		return "", fmt.Errorf("%w: where to write to is given as boltdb:FILE, e.g. boltdb:/var/lib/atlantis/atlantis.db", lockcluster.ErrInvalid)
+	}
+	if err := userfile.RejectStream(file); err != nil {
+		return "", fmt.Errorf("%w: %w", lockcluster.ErrInvalid, err)
 	}
 	return file, nil
 }

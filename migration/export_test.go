@@ -17,6 +17,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/compat"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // mustExport exports the default namespace of c into a new file.
@@ -240,6 +241,7 @@ func TestExportDoesNotOverwrite(t *testing.T) {
 
 // Ten thousand locks and an empty namespace are exported whole, in batches.
 func TestExportManyAndNone(t *testing.T) {
+	testutil.Long(t)
 	c := newCluster()
 	empty, file := mustExport(t, c)
 	if empty.Locks != 0 || !empty.Complete() {

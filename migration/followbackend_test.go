@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // mustFollowFile returns an atlantis.db with these records as a backend.
@@ -46,6 +47,7 @@ func followedLocks(t *testing.T, f *FollowedFile) (keys []string) {
 
 // A followed file is read as a whole, however many records it has.
 func TestFollowedFileOfAnySize(t *testing.T) {
+	testutil.Long(t)
 	const many = 10_001 // more than one request may have
 	f, _ := mustFollowFile(t, manyLocks(many, 0))
 	if got := len(followedLocks(t, f)); got != many {

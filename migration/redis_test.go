@@ -57,6 +57,7 @@ func resetStats(t *testing.T, addr, password string) {
 // like the file with the same records, by commands that only read, and the
 // password and stored values are in no report.
 func TestImportRedisEqualsBolt(t *testing.T) {
+	testutil.Long(t)
 	const password = "CANARY-redis/pass@word"
 	single := redistest.Start(t, "--requirepass", password)
 	var nodes []string

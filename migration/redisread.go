@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockcluster/lockcluster/backends/redis"
 	"github.com/lockcluster/lockcluster/compat"
+	"github.com/lockcluster/lockcluster/internal/foreign"
 )
 
 const (
@@ -166,9 +167,14 @@ func (r redisReader) readOnce(ctx context.Context) (values map[SourceRef]redis.V
 	values = make(map[SourceRef]redis.Value, len(found))
 	for _, v := range found {
 		ref, _ := redisRef(v.Key)
+		// A key with a repository's name is kept whatever its value: a damaged pull status is reported.
+		if ref.Bucket == BucketPulls && !strings.Contains(v.Key, "/") && !foreign.IsPullStatus(v.Key, v.Bytes) {
+			others++
+			continue
+		}
 		values[ref] = v
 	}
-	return values, all - len(keys), err
+	return values, others + all - len(keys), err
 }
 
 // redisRef returns what a Redis key is as a record of an atlantis.db; ok is
@@ -180,6 +186,5 @@ func redisRef(key string) (ref SourceRef, ok bool) {
 	if name, ok := compat.ParseCommandLockKey(key); ok {
 		return SourceRef{BucketCommandLocks, compat.CommandLockBoltKey(name)}, true
 	}
-	_, _, _, err := compat.ParsePullStatusKey(key)
-	return SourceRef{BucketPulls, key}, err == nil
+	return SourceRef{BucketPulls, key}, foreign.IsPullStatusKey(key)
 }

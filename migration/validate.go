@@ -34,6 +34,7 @@ const (
 	FindMissing      = "missing-field"
 	FindUncertain    = "uncertain"
 	FindOwner        = "wrong-owner" // the cluster has another owner than the value says
+	FindRepoCase     = "repo-case"   // another lock spells the repository in another case
 )
 
 // Finding is something that is not as it should be with one record.
@@ -96,7 +97,7 @@ type ValidateOptions struct {
 // Validate looks at every record of a source: format, key against value,
 // duplicates, what is not certain, and how a present Atlantis reads it.
 func Validate(src *Source, o ValidateOptions) *ValidationReport {
-	v := &validator{report: &ValidationReport{IgnoredBuckets: orEmpty(src.Ignored), Records: []RecordCheck{}}, options: o, at: map[SourceRef]int{}}
+	v := &validator{report: &ValidationReport{IgnoredBuckets: orEmpty(src.Ignored), Records: []RecordCheck{}}, options: o, at: map[SourceRef]int{}, repos: repoSpellings{}}
 	plan, err := BuildPlan(src, PlanOptions{})
 	if err != nil {
 		panic("the default options make a plan: " + err.Error())
@@ -107,6 +108,7 @@ func Validate(src *Source, o ValidateOptions) *ValidationReport {
 		v.record(r)
 	}
 	v.checkPlan(plan)
+	v.checkCase()
 	v.report.Digest = plan.DryRun().Digest
 	v.report.count()
 	return v.report
@@ -116,6 +118,7 @@ type validator struct {
 	report  *ValidationReport
 	options ValidateOptions
 	at      map[SourceRef]int // index into report.Records
+	repos   repoSpellings
 }
 
 // find adds a finding about a record.
@@ -165,6 +168,7 @@ func (v *validator) lock(r SourceRecord, ref SourceRef) string {
 		return ""
 	}
 	text := rec.Key.Text()
+	v.repos.add(rec.Key.Repo, ref)
 	switch compat.CheckKey(r.Key, rec.Key) {
 	case compat.KeyPresent:
 	case compat.KeyOld:

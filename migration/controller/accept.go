@@ -178,7 +178,7 @@ func (t *term) showAccepted(ctx context.Context, m *lockcluster.Migration, autho
 		res.Differences, res.Lost = b.size(), len(lost)
 		note = fmt.Sprintf("the %d records that the store has now count; %d of the cluster's copy are lost%s", records, res.Lost, listed(mine, lost))
 	default:
-		b := difference(mine, there, m.Namespace)
+		b := difference(withoutForeign(mine, m), there, m.Namespace)
 		res.Differences, res.Lost = b.size(), len(b.deletes)
 		note = fmt.Sprintf("the cluster's copy is written into the store: %d records change, %d of them are removed there%s", res.Differences, res.Lost, listed(there, b.deletes))
 		if m.Decides(m.Namespace) == lockcluster.SystemLegacy {

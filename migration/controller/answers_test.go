@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 	pb "github.com/lockcluster/lockcluster/migration/controller/controllerpb"
 )
 
@@ -16,6 +17,7 @@ import (
 // fails with an unknown outcome in every mode and through every node: an error
 // that says less means that nothing was changed.
 func TestLostAnswerIsNotForgotten(t *testing.T) {
+	testutil.Long(t)
 	lostAnswers := map[string]func(s *site, then func(s *site)){
 		"of the leader": func(s *site, then func(s *site)) {
 			s.setHooks(nil, func(_, _, method string, next func() error) error {
@@ -96,6 +98,7 @@ func TestLostAnswerIsNotForgotten(t *testing.T) {
 // A request that has changed something, or may have, is not answered with an error
 // that says otherwise when a later try of it fails.
 func TestFailedTryDoesNotDenyAnEarlierOne(t *testing.T) {
+	testutil.Long(t)
 	// around has f stand in for the first request that is forwarded to the leader.
 	around := func(s *site, f func(next func() error) error) {
 		s.setHooks(nil, func(_, _, method string, next func() error) error {

@@ -39,6 +39,7 @@ func (s *site) restart(id string, change func(*Config)) {
 // A node that was started again with another legacy system does not take that
 // for the one which is attached.
 func TestAnotherLegacySystemIsNotTakenForTheAttached(t *testing.T) {
+	testutil.Long(t)
 	none := func(cfg *Config) { cfg.Attached = nil }
 	s := newSite(t, map[string]func(*Config){
 		// A system that every node reaches: for the controller this is a Redis.
@@ -229,6 +230,7 @@ func TestLostAnswerToARelease(t *testing.T) {
 // Who starts a node again with a setting does not mean to change a cluster that is in use: neither the legacy system nor
 // nobody decides afterwards, and the cluster's settings stay.
 func TestSettingsOfANodeChangeNoClusterInUse(t *testing.T) {
+	testutil.Long(t)
 	t.Run("switched to the enhanced system", func(t *testing.T) {
 		s := newSite(t, nil)
 		s.inMode(lockcluster.ModeLegacy)

@@ -12,6 +12,7 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/backends"
 	"github.com/lockcluster/lockcluster/cluster/clustertest"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // Of two clusters that attach the same store at the same time one gets it. The
@@ -93,6 +94,7 @@ func TestDetachWaitsForTheLastCopy(t *testing.T) {
 // A new cluster decides nothing before each node has said whether it has a legacy system: the locks may be in the file of
 // one that the leader cannot reach.
 func TestNewClusterWaitsForEachNode(t *testing.T) {
+	testutil.Long(t)
 	s := &site{t: t, file: filepath.Join(t.TempDir(), "atlantis.db"), nodes: map[string]*Controller{}}
 	var reached atomic.Bool
 	s.setHooks(nil, func(_, to, method string, next func() error) error {

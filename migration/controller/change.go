@@ -301,7 +301,13 @@ func (t *term) verify(ctx context.Context, m *lockcluster.Migration) error {
 	var a []byte
 	var n int
 	var wg sync.WaitGroup
-	wg.Go(func() { a, n = state.ContentDigest(mine, m.Namespace) })
+	wg.Go(func() {
+		var r state.Reader = mine
+		if m.Decides(m.Namespace) != lockcluster.SystemLegacy { // else the copy that follows a difference removes them
+			r = withoutForeign(r, m)
+		}
+		a, n = state.ContentDigest(r, m.Namespace)
+	})
 	b, k, err := t.c.legacy.digest(ctx, m)
 	wg.Wait()
 	if err != nil {

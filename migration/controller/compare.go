@@ -66,7 +66,7 @@ func (t *term) compareSystems(ctx context.Context) (*Comparison, error) {
 	case err != nil: // that is an answer: another node would find no more
 		return nil, fmt.Errorf("%w: %w", lockcluster.ErrRefused, away(&m, err))
 	}
-	return compareViews(old, mine, m.Namespace, m.Mode == lockcluster.ModeShadow), nil
+	return compareViews(old, withoutForeign(mine, &m), m.Namespace, m.Mode == lockcluster.ModeShadow), nil
 }
 
 // away says which legacy system cannot be read, and what to do.

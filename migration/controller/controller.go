@@ -84,6 +84,8 @@ type Config struct {
 	Recorder  *health.Recorder         // of this node; nil: nothing is counted
 	Collector *health.Collector        // on the leader, of all nodes; nil with Recorder
 	Metrics   *health.MigrationMetrics // nil: they are counted and not exported
+	// Window returns how far back the figures reach that a new leader gets; nil: [health.DefaultWindow].
+	Window func() time.Duration
 	// Health returns the figures of both systems, for who asks the leader; may be nil.
 	Health func() *Health
 	// Unfit returns why the enhanced system should not decide, going by its figures,
@@ -276,7 +278,10 @@ func (c *Controller) route(ctx context.Context, id lockcluster.RequestID, req lo
 			if err := c.node.Read(ctx, func(r state.Reader, _ uint64) { *now = state.GetMigration(r) }); err != nil {
 				return fail(m, err)
 			}
-			if m = now; !serves(m, req, ns) {
+			if m = now; !serves(m, req, ns) && lockcluster.IsAgentNamespace(ns) {
+				return lockcluster.Result{}, fmt.Errorf("%w: in mode %s a transaction cannot span namespaces %s and %s", lockcluster.ErrRefused, m.Mode, ns, m.Namespace)
+			}
+			if !serves(m, req, ns) {
 				return lockcluster.Result{}, fmt.Errorf("%w: in mode %s there are no queues, sessions, batches and maintenances in namespace %s: "+
 					"they need the enhanced system to decide about all locks, see \"lockcluster migration status\"", lockcluster.ErrRefused, m.Mode, ns)
 			}
@@ -341,6 +346,9 @@ func afterEarlierTries(err, unknown error, released bool) error {
 
 // serves reports whether the system that decides about namespace ns by m takes requests of the type of req.
 func serves(m *lockcluster.Migration, req lockcluster.Request, ns string) bool {
+	if lockcluster.IsAgentNamespace(ns) && command.Concerns(req, m.Namespace) {
+		return m.Decides(m.Namespace) == lockcluster.SystemEnhanced
+	}
 	_, extends := req.(lockcluster.Extend)
 	return ns == "" || m.Decides(ns) == lockcluster.SystemEnhanced || command.TypeOf(req).Legacy || extends && m.Mode == lockcluster.ModeGradual
 }
@@ -399,6 +407,7 @@ func (c *Controller) try(ctx context.Context, m *lockcluster.Migration, id lockc
 		}
 		return res, err
 	}
+	req, _ = command.WithoutOptions(req) // they need the enhanced system alone, and the leader may be of an earlier version
 	if t := c.currentTerm(); t != nil {
 		return t.decide(ctx, id, req)
 	}
@@ -448,7 +457,7 @@ func (c *Controller) failed(ctx context.Context, m *lockcluster.Migration, req l
 }
 
 func (c *Controller) observe(s lockcluster.System, req lockcluster.Request, start time.Time, err error) {
-	if c.cfg.Recorder != nil {
+	if c.cfg.Recorder != nil && !command.IsBookkeeping(req) {
 		c.cfg.Recorder.Observe(s, migration.OperationOf(req), time.Since(start), err != nil)
 	}
 }

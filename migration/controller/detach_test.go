@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/backends"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 	"github.com/lockcluster/lockcluster/migration"
 )
 
@@ -45,6 +46,7 @@ func TestDetachedStaysDetached(t *testing.T) {
 // What the leader still has in hand of mode shadow is not thrown away by a
 // switch that goes on without the legacy system.
 func TestForcedSwitchFinishesShadowing(t *testing.T) {
+	testutil.Long(t)
 	s := newSite(t, nil)
 	s.inMode(lockcluster.ModeLegacy)
 	s.mustMode(lockcluster.ModeShadow, nil)
@@ -100,6 +102,7 @@ func TestRestoreInModeGradual(t *testing.T) {
 
 // A file that was followed and then taken is the cluster's after a restart, too.
 func TestTakenFileStaysTaken(t *testing.T) {
+	testutil.Long(t)
 	s := newSite(t, nil)
 	follow := func(cfg *Config) {
 		cfg.Attached.Open = func(ctx context.Context) (backends.Backend, error) {

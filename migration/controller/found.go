@@ -53,6 +53,9 @@ func (c *Controller) awaitFounded(ctx context.Context) error {
 		defer cancel()
 	}
 	for !c.isFounded() {
+		if err := c.noStore(); err != nil {
+			return err
+		}
 		if !c.sleep(ctx, retryPause) {
 			return fmt.Errorf("%w: the cluster is new and not founded yet", lockcluster.ErrNoLeader)
 		}
@@ -90,13 +93,14 @@ func (t *term) askNodes() (*attachRequest, error) {
 		if len(state.Namespaces(view)) > 0 || t.c.Migration().Mode != lockcluster.ModeEnhanced {
 			return nil, nil
 		}
-		asked := 0
+		asked, noStore := 0, ""
 		for id, addr := range t.c.nodes() {
 			a := t.c.askAttached(t.ctx, id, addr)
 			if a == nil {
 				continue
 			}
 			asked++
+			noStore = max(noStore, storeNeeded(id, a.Settings)) // the same one in any order
 			if a.Kind != "" && len(a.Settings) > 0 {
 				return a, nil
 			}
@@ -108,6 +112,9 @@ func (t *term) askNodes() (*attachRequest, error) {
 			}
 		}
 		if size := t.c.node.Size(); asked >= size {
+			if founder.Kind == "" && noStore != "" {
+				return nil, t.refuseWithoutStore(noStore)
+			}
 			return founder, nil
 		} else if time.Now().After(until) {
 			t.c.log.Warn("the new cluster waits for all nodes to say whether they have a legacy system", "have_said", asked, "nodes", size,
@@ -183,7 +190,7 @@ func (c *Controller) lackOf(ctx context.Context, a *attachRequest) string {
 }
 
 func (t *term) markFounded(ctx context.Context) error {
-	return t.store(ctx, map[string]string{settingFounded: "true"})
+	return t.store(ctx, map[string]string{settingFounded: "true", settingNoStore: ""})
 }
 
 // nodes returns the gRPC addresses of the nodes that have registered.
@@ -286,8 +293,8 @@ func (t *term) configure() bool {
 }
 
 // usable returns the settings without those that this cluster cannot follow, which a node
-// cannot know when it starts: for example a mode that needs a legacy system, where no
-// node has one.
+// cannot know when it starts: for example an automatic rollback, where no
+// node has a legacy system.
 func (t *term) usable(given map[string]string, site bridge.Site) map[string]string {
 	settings := maps.Clone(given)
 	for {

@@ -332,7 +332,7 @@ func (t *term) equalGradual(ctx context.Context, m *lockcluster.Migration, to lo
 		return fmt.Errorf("read the legacy system back: %w", err)
 	}
 	mine, _ := t.c.node.StaleView()
-	for _, ref := range difference(old, mine, m.Namespace).refs() {
+	for _, ref := range difference(old, withoutForeign(mine, m), m.Namespace).refs() {
 		if !slices.Contains(left.refs, ref) {
 			return errDiffer
 		}

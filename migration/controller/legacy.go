@@ -195,6 +195,9 @@ func (l *legacy) check(ctx context.Context, m *lockcluster.Migration) error {
 // CheckLegacy returns why the legacy system cannot decide about locks now, nil if
 // it can, or if it does not decide about any.
 func (c *Controller) CheckLegacy(ctx context.Context) error {
+	if err := c.noStore(); err != nil {
+		return err
+	}
 	m := c.Migration()
 	if m.Legacy == "" || m.Decides(m.Namespace) == lockcluster.SystemEnhanced {
 		return nil

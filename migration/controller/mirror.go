@@ -145,7 +145,7 @@ func (t *term) copyAll(ctx context.Context, m *lockcluster.Migration, into lockc
 	if err != nil {
 		return err
 	}
-	b := difference(from, to, m.Namespace)
+	b := difference(withoutForeign(from, m), to, m.Namespace)
 	t.logRemoved(into, to, b)
 	return t.send(ctx, m, into, b)
 }

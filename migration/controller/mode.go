@@ -222,7 +222,7 @@ func (t *term) showDifferences(ctx context.Context, c *change, req *lockcluster.
 	if err == nil {
 		var to *state.View
 		if to, err = t.viewOf(ctx, &c.before, c.authority.Other()); err == nil {
-			b := difference(from, to, c.before.Namespace)
+			b := difference(withoutForeign(from, &c.before), to, c.before.Namespace)
 			lost := b.lost(to)
 			res.Differences, res.Lost = b.size(), len(lost)
 			if req.DryRun && len(lost) > 0 {

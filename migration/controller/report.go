@@ -33,7 +33,7 @@ func ReportOf(s *Status) report.Data {
 			Rollback: string(h.Rollback.State),
 		},
 		Comparison: report.Comparison{
-			Comparable: p.Comparable, LatencyImprovement: p.LatencyImprovement, MemoryIncrease: p.MemoryIncrease,
+			Comparable: p.Comparable, LatencyImprovement: p.LatencyImprovement, MemoryIncrease: p.MemoryIncrease, MemoryUnavailable: p.MemoryUnavailable,
 			ErrorRateChange: p.ErrorRateChange, Recommendation: p.Recommendation,
 			Compatible: status.Compatible, Issues: status.Issues,
 		},

@@ -129,10 +129,11 @@ func TestResolvedTargetThatAnAtlantisWrote(t *testing.T) {
 	}
 	lock(a)
 	s.want(other, anybody("acme/app"), lockcluster.StatusReleased)
-	write("doc", "old")
-	s.want(other, document("doc", "new"), lockcluster.StatusStored)
-	write("doc", "other")
-	s.want(other, lockcluster.DeleteDocument{Namespace: ns, Key: "doc"}, lockcluster.StatusDeleted)
+	const status = "github.com::acme/app::7"
+	write(status, `{"Pull":"old"}`)
+	s.want(other, document(status, `{"Pull":"new"}`), lockcluster.StatusStored)
+	write(status, `{"Pull":"other"}`)
+	s.want(other, lockcluster.DeleteDocument{Namespace: ns, Key: status}, lockcluster.StatusDeleted)
 	lock(a)
 	s.want(other, lockcluster.Txn{Namespace: ns, Requests: []lockcluster.Request{anybody("acme/app")}}, lockcluster.StatusApplied)
 }

@@ -170,7 +170,7 @@ func (t *term) status(ctx context.Context) Status {
 	s := Status{
 		Mode: m.Mode.String(), ActiveSystem: m.Decides(m.Namespace).String(), Epoch: m.Epoch, GateClosed: m.GateClosed,
 		Percentage: m.Percentage, Canary: m.Canary, Namespace: m.Namespace, Since: m.ChangedAt, Reason: m.Reason,
-		Leader: t.c.cfg.NodeID, Ready: t.ready.Load(), Enhanced: systemStatus(view, &m),
+		Leader: t.c.cfg.NodeID, Ready: t.ready.Load(), Enhanced: systemStatus(withoutForeign(view, &m), &m),
 		Legacy:      LegacyStatus{Kind: m.Legacy, Host: m.LegacyHost, ID: t.c.storeID()},
 		ShadowQueue: t.queue.size(),
 		Shadow:      t.c.shadow.counts(), Mismatches: t.c.shadow.newest(mismatchesShown), Switches: t.c.history.all(),
@@ -179,6 +179,7 @@ func (t *term) status(ctx context.Context) Status {
 	s.MirrorBehind, s.MirrorUnknown = behind, !known && m.Mode != lockcluster.ModeLegacy // which has no mirror
 	s.Health = t.c.health()
 	if m.Legacy == "" {
+		s.Legacy.Problem = whyNot(t.c.noStore())
 		if a := t.c.findAttached(ctx); a != nil {
 			s.Available = a.Kind
 			if a.Host != "" {

@@ -141,11 +141,7 @@ func TestTokensRiseWhoeverDecides(t *testing.T) {
 	}
 	s := newSite(t, map[string]func(*Config){"n1": usedFile(file)})
 	s.inMode(lockcluster.ModeLegacy)
-	steps := 40
-	if testing.Short() {
-		steps = 10
-	}
-	for range steps {
+	for range 40 {
 		s.walk(r)
 		for range 12 {
 			s.grantOrFree(r, k)

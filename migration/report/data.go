@@ -39,6 +39,7 @@ type Comparison struct {
 	Comparable         bool     `json:"comparable"` // both had enough operations
 	LatencyImprovement float64  `json:"latency_improvement"`
 	MemoryIncrease     float64  `json:"memory_increase"`
+	MemoryUnavailable  bool     `json:"memory_unavailable"` // MemoryIncrease was not measured
 	ErrorRateChange    float64  `json:"error_rate_change"`
 	Recommendation     string   `json:"recommendation"`
 	Compatible         bool     `json:"compatible"` // the health check's result
