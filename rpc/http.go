@@ -45,6 +45,7 @@ func (s *Server) newHTTP() *http.Server {
 	}
 	if s.cfg.Console != nil {
 		mux.Handle("GET /{$}", s.guard(access{role: lockcluster.RoleViewer, namespace: auth.Everywhere}, s.cfg.Console))
+		mux.Handle("POST /{$}", s.guard(access{role: lockcluster.RoleOperator, namespace: auth.Everywhere}, s.cfg.Console))
 	}
 	return &http.Server{
 		Handler: mux, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 5 * time.Second, WriteTimeout: 15 * time.Second,

@@ -23,7 +23,7 @@ func (l *lockService) List(r *pb.ListRequest, stream grpc.ServerStreamingServer[
 		return err
 	}
 	left := r.GetLimit()
-	encoder := wire.ListEncoder{Shown: shown(r.GetIncludeValue())}
+	encoder := wire.ListEncoder{Shown: shownTo(r, r.GetIncludeValue())}
 	chunk, sent := make([]byte, 0, 16<<10), false // most listings are short
 	filter := state.LockFilter{Repo: r.GetRepo(), Pull: int(r.GetPull()), Text: r.GetPrefix(), After: r.GetAfter()}
 	state.ListLocks(view, ns, filter, func(lock *lockcluster.Lock) bool {

@@ -55,6 +55,7 @@ func (l *lockService) decide(ctx context.Context, m wire.Message, req lockcluste
 		return nil, err
 	}
 	l.hint(ctx)
+	l.nameFeatures(req, &res)
 	values, ok := m.(interface{ GetIncludeValue() bool })
 	return wire.ResultToPB(&res, shown(ok && values.GetIncludeValue())), nil
 }
@@ -129,13 +130,13 @@ func (l *lockService) ReleaseIfOwnedByPull(ctx context.Context, r *pb.ReleaseIfO
 }
 
 // read calls f with the state that the caller wants to see.
-func (l *lockService) read(ctx context.Context, stale bool, f func(r state.Reader)) (*pb.ReadInfo, error) {
+func (l *lockService) read(ctx context.Context, ns string, stale bool, f func(r state.Reader)) (*pb.ReadInfo, error) {
 	if view, info := l.staleView(stale); view != nil {
 		f(view)
 		return info, nil
 	}
 	info := presentInfo(stale, 0)
-	err := l.node.Read(ctx, func(r state.Reader, index uint64) {
+	err := readIn(ctx, l.node, ns, func(r state.Reader, index uint64) {
 		info.Index = index
 		f(r)
 	})
@@ -185,11 +186,11 @@ func (l *lockService) Get(ctx context.Context, r *pb.GetRequest) (*pb.GetRespons
 		find = state.GetLock
 	}
 	var lock *lockcluster.Lock
-	info, err := l.read(ctx, r.GetStale(), func(r state.Reader) { lock = find(r, ns, text) })
+	info, err := l.read(ctx, ns, r.GetStale(), func(r state.Reader) { lock = find(r, ns, text) })
 	if err != nil {
 		return nil, err
 	}
-	return &pb.GetResponse{Lock: wire.LockToPB(lock, shown(r.GetIncludeValue())), Read: info}, nil
+	return &pb.GetResponse{Lock: wire.LockToPB(lock, shownTo(r, r.GetIncludeValue())), Read: info}, nil
 }
 
 func (l *lockService) CheckCommand(ctx context.Context, r *pb.CheckCommandRequest) (*pb.CheckCommandResponse, error) {
@@ -198,11 +199,11 @@ func (l *lockService) CheckCommand(ctx context.Context, r *pb.CheckCommandReques
 		return nil, err
 	}
 	var lock *lockcluster.CommandLock
-	info, err := l.read(ctx, r.GetStale(), func(s state.Reader) { lock = state.GetCommandLock(s, ns, r.GetName()) })
+	info, err := l.read(ctx, ns, r.GetStale(), func(s state.Reader) { lock = state.GetCommandLock(s, ns, r.GetName()) })
 	if err != nil {
 		return nil, err
 	}
-	return &pb.CheckCommandResponse{CommandLock: wire.CommandLockToPB(lock, shown(r.GetIncludeValue())), Read: info}, nil
+	return &pb.CheckCommandResponse{CommandLock: wire.CommandLockToPB(lock, shownTo(r, r.GetIncludeValue())), Read: info}, nil
 }
 
 func (l *lockService) GetDocument(ctx context.Context, r *pb.GetDocumentRequest) (*pb.GetDocumentResponse, error) {
@@ -211,7 +212,7 @@ func (l *lockService) GetDocument(ctx context.Context, r *pb.GetDocumentRequest)
 		return nil, err
 	}
 	var doc *lockcluster.Document
-	info, err := l.read(ctx, r.GetStale(), func(s state.Reader) { doc = state.GetDocument(s, ns, r.GetKey()) })
+	info, err := l.read(ctx, ns, r.GetStale(), func(s state.Reader) { doc = state.GetDocument(s, ns, r.GetKey()) })
 	if err != nil {
 		return nil, err
 	}
@@ -220,7 +221,7 @@ func (l *lockService) GetDocument(ctx context.Context, r *pb.GetDocumentRequest)
 			return nil, err
 		}
 	}
-	return &pb.GetDocumentResponse{Document: wire.DocumentToPB(doc, shown(true)), Read: info}, nil
+	return &pb.GetDocumentResponse{Document: wire.DocumentToPB(doc, shownTo(r, true)), Read: info}, nil
 }
 
 func validateKeyText(ns, text string) error {

@@ -41,7 +41,7 @@ func newMetrics() *metrics {
 		}, []string{"method"}),
 		stalled: auto.NewCounter(prometheus.CounterOpts{
 			Name: "lockcluster_rpc_stalled_clients_total",
-			Help: "gRPC connections closed because the client did not read its answer.",
+			Help: "gRPC connections closed because the client did not read its answer or complete its request.",
 		}),
 		methods: map[string]*methodMetrics{},
 	}

@@ -23,6 +23,7 @@ type nodeService struct {
 // fromHere refuses a node of another cluster, which has the address of this node
 // from when it was another's. A node that is about to join says nothing.
 func (n *nodeService) fromHere(ctx context.Context) error {
+	connOf(ctx).fromNode.Store(true) // its requests do not wait for the clients' budget
 	if n.peer == nil {
 		return nil
 	}

@@ -157,7 +157,7 @@ func eachQueue(r state.Reader, ns, only, after string, limit int, f func(text st
 			next = last
 			return false
 		}
-		f(text, state.GetLock(r, ns, text), waiting, state.Queue(r, ns, text, limit))
+		f(text, cmp.Or(state.GetLock(r, ns, text), state.GetKept(r, ns, text)), waiting, state.Queue(r, ns, text, limit))
 		n, last = n+1, text
 		return true
 	})

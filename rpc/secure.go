@@ -53,6 +53,8 @@ var calls = map[string]access{
 	pb.LockService_Users_FullMethodName:                {role: lockcluster.RoleAdmin, namespace: auth.Everywhere},
 	pb.LockService_Session_FullMethodName:              {role: lockcluster.RoleViewer}, // each of its calls is looked at, too
 
+	pb.DocumentService_ListDocuments_FullMethodName: {role: lockcluster.RoleClient},
+
 	pb.ClusterService_Status_FullMethodName:          {role: lockcluster.RoleViewer},
 	pb.ClusterService_AddMember_FullMethodName:       {role: lockcluster.RoleOperator, namespace: auth.Everywhere},
 	pb.ClusterService_RemoveMember_FullMethodName:    {role: lockcluster.RoleOperator, namespace: auth.Everywhere},
@@ -134,6 +136,9 @@ func (s *Server) userChanges() uint64 {
 // allows reports why somebody may not make the call with message m. A request of the table may name
 // its namespaces within: see [auth.Guard].
 func (a access) allows(who *auth.Identity, m any) error {
+	if read, ok := m.(interface{ GetExact() bool }); ok && read.GetExact() {
+		a.role = max(a.role, lockcluster.RoleClient)
+	}
 	in, ok := m.(interface{ GetNamespace() string })
 	if !ok {
 		return who.May(a.role, a.namespace)
@@ -371,7 +376,7 @@ func (s *Server) guard(need access, h http.Handler) http.Handler {
 				err = who.May(need.role, namespace)
 			}
 			return err
-		}}, r)
+		}}, r.WithContext(auth.NewContext(r.Context(), who)))
 	})
 }
 
@@ -395,10 +400,7 @@ func (w *securedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 // identifyHTTP returns who sends a request: by a bearer token, or by a token as password, which browsers ask for.
 func (s *Server) identifyHTTP(r *http.Request) (*auth.Identity, error) {
 	var proof auth.Proof
-	token, given := strings.CutPrefix(r.Header.Get("Authorization"), bearer)
-	if !given {
-		_, token, given = r.BasicAuth()
-	}
+	token, given := httpjson.Token(r)
 	if given {
 		proof = auth.TokenProof(token)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/net/netutil"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
@@ -22,6 +23,7 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/auth"
 	"github.com/lockcluster/lockcluster/internal/backpressure"
+	"github.com/lockcluster/lockcluster/internal/plainport"
 	"github.com/lockcluster/lockcluster/rpc/internal/wire"
 	pb "github.com/lockcluster/lockcluster/rpc/lockcluster/v1"
 )
@@ -63,10 +65,11 @@ type Config struct {
 	Registerer     prometheus.Registerer // nil: no metrics of this package
 	Gatherer       prometheus.Gatherer   // what /metrics shows; nil: /metrics is not found
 	OpenMetrics    bool                  // /metrics is shown to everybody
-	// Budget is the memory for large answers of unary calls; other servers may share
-	// it. nil: 512 MiB.
+	// Budget is the memory for large answers of unary calls and for half-sent requests;
+	// other servers may share it. nil: 512 MiB.
 	Budget *backpressure.Budget
-	// StallLimit is how long a client may take nothing of its large answers (15 s).
+	// StallLimit is how long a client may take nothing of its large answers, or send
+	// nothing of its large requests (15 s).
 	StallLimit time.Duration
 	// ConfirmInterval is how often the node confirms, for callers that follow what happens, that it still
 	// learns what is decided (10 s).
@@ -145,6 +148,9 @@ func (s *Server) listen() error {
 	if err != nil {
 		return err
 	}
+	if s.cfg.Certificates == nil {
+		l = plainport.Listen(l, "gRPC", "", s.log) // gRPC has sent its settings already
+	}
 	s.grpcListener = clientListener{l}
 	if s.cfg.HTTPAddr == "" {
 		return nil
@@ -156,6 +162,8 @@ func (s *Server) listen() error {
 	}
 	if s.cfg.Certificates != nil {
 		l = s.cfg.Certificates.Listen(l, plainHTTP)
+	} else {
+		l = plainport.Listen(l, "HTTP", "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n", s.log)
 	}
 	s.httpListener = l
 	return nil
@@ -192,12 +200,15 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.UnaryInterceptor(s.interceptUnary),
 		grpc.StreamInterceptor(s.interceptStream),
 	}
+	creds := insecure.NewCredentials()
 	if certs := s.cfg.Certificates; certs != nil {
-		opts = append(opts, grpc.Creds(&serverCredentials{certs: certs, config: certs.ServerConfig("h2")}), grpc.InTapHandle(s.tap))
+		creds = &serverCredentials{certs: certs, config: certs.ServerConfig("h2")}
+		opts = append(opts, grpc.InTapHandle(s.tap))
 	}
-	g := grpc.NewServer(opts...)
+	g := grpc.NewServer(append(opts, grpc.Creds(meteredCredentials{creds, s}))...)
 	bounded := boundedServices{server: s, grpc: g} // not for nodes: they read their answers, and must not wait for clients
 	pb.RegisterLockServiceServer(bounded, &lockService{server: s, node: s.sys.Node, nodeID: s.sys.NodeID, clock: wire.NewClock()})
+	pb.RegisterDocumentServiceServer(bounded, &documentService{server: s, node: s.sys.Node})
 	pb.RegisterClusterServiceServer(bounded, &clusterService{server: s, cluster: s.sys.Cluster, backup: s.sys.Backup, audit: s.sys.Audit})
 	nodes := &nodeService{peer: s.sys.Peer, reservations: s.sys.Reservations, readings: s.sys.Readings, clock: wire.NewClock()}
 	pb.RegisterNodeServiceServer(g, nodes)
@@ -306,6 +317,16 @@ func (s *Server) awaitCurrent(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.ConfirmInterval/3)
 	defer cancel()
 	return s.sys.Node.AwaitCurrent(ctx)
+}
+
+// Ready returns why /readyz calls the node not ready, nil if it is ready.
+func (s *Server) Ready(ctx context.Context) (why error) {
+	s.checks(ctx, func(c Check, err error) {
+		if !c.Advisory {
+			why = errors.Join(why, err)
+		}
+	})
+	return why
 }
 
 // checks runs all checks of the node and calls each with the outcome. It

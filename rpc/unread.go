@@ -206,6 +206,8 @@ type clientConn struct {
 	writes atomic.Uint64 // begun and ended: odd while one waits for the client
 	closed chan struct{}
 	once   sync.Once
+
+	fromNode atomic.Bool // a call between nodes was admitted on it
 }
 
 // Write implements [net.Conn].

@@ -25,6 +25,7 @@ import (
 // The client keeps the same promises when every request is a call of its own: all tests of
 // the package pass so, too.
 func TestOverUnaryCalls(t *testing.T) {
+	testutil.Long(t)
 	if os.Getenv(rpctest.UnaryEnv) != "" {
 		t.Skip("this is the run over unary calls")
 	}

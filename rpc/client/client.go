@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"time"
 
@@ -40,6 +41,12 @@ type Config struct {
 	// WithValues asks for stored values in results and listings. They come
 	// without the user-info of URLs and the pull request's text.
 	WithValues bool
+	// ExactValues makes reads and listings return the stored bytes unchanged, credentials included.
+	// It takes the role client.
+	ExactValues bool
+	// FixedEndpoints restricts the client to Endpoints, which may be load balancers: it does not follow
+	// the leader, and it reconnects when a node fails.
+	FixedEndpoints bool
 }
 
 // Client talks to a cluster. It is safe for concurrent use; one per process
@@ -107,6 +114,9 @@ func (c *Client) Do(ctx context.Context, id lockcluster.RequestID, req lockclust
 	m, err := wire.NewMutation(id, req, c.cfg.WithValues)
 	if err == nil {
 		err = c.call(ctx, kindMutation, m.Method, m.In, m.Out)
+	}
+	if r, _ := req.(lockcluster.SetMaintenance); r.Freeze && errors.Is(err, lockcluster.ErrInvalid) { // it passed Validate
+		err = fmt.Errorf("the node does not support a freeze: upgrade all nodes (%w)", err)
 	}
 	again := !own && id.ClientID == c.sequence.ClientID
 	unknown := err != nil && (again || classify(err) == classUnknown) // this try says nothing of those before it

@@ -5,6 +5,14 @@
 //	...
 //	result, err := c.Do(ctx, lockcluster.RequestID{}, lockcluster.Acquire{Key: key, Owner: owner})
 //
+// For mutual exclusion use a [Mutex], where checking the error is enough:
+//
+//	m := c.NewMutex(lockcluster.Key{Repo: "jobs/backup"}, client.MutexConfig{})
+//	if err := m.Lock(ctx); err != nil {
+//		return err
+//	}
+//	defer m.Unlock(ctx)
+//
 // A [Client] knows several endpoints, follows the leader, and sends a request again
 // under the same id until it is answered, so that it takes effect once. Results are
 // the same as those of a node's own Do.

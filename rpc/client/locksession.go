@@ -66,11 +66,37 @@ func (s *Session) Lost() <-chan struct{} { return s.lost }
 // Close ends the session: its locks are free at once, its waiting requests end. If the cluster
 // cannot be reached they end with its TTL.
 func (s *Session) Close(ctx context.Context) error {
+	_, err := s.end(ctx)
+	return err
+}
+
+func (s *Session) end(ctx context.Context) (lockcluster.Result, error) {
 	s.stop()
 	s.done.Wait()
 	s.lose()
-	_, err := s.client.Do(ctx, lockcluster.RequestID{}, lockcluster.CloseSession{Namespace: s.ns, Session: s.id})
-	return err
+	return s.client.Do(ctx, lockcluster.RequestID{}, lockcluster.CloseSession{Namespace: s.ns, Session: s.id})
+}
+
+func (s *Session) isLost() bool {
+	select {
+	case <-s.lost:
+		return true
+	default:
+		return false
+	}
+}
+
+// whileAlive returns a context that also ends when the session is lost.
+func (s *Session) whileAlive(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		select {
+		case <-s.lost:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
 }
 
 func (s *Session) lose() { s.loseOnce.Do(func() { close(s.lost) }) }

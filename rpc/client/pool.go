@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/internal/userfile"
 	"github.com/lockcluster/lockcluster/rpc/internal/wire"
 )
 
@@ -53,6 +54,7 @@ type endpoint struct {
 
 	session    atomic.Pointer[callStream] // the last one, nil if there was none
 	unaryUntil atomic.Int64               // Unix nanoseconds until which no session is used
+	redialed   time.Time                  // guarded by pool.mu
 }
 
 func newPool(cfg Config) (*pool, error) {
@@ -80,7 +82,7 @@ func (p *pool) add(addr string) *endpoint {
 		return wire.Dial(ctx, addr, p.cfg.TLS, func(err error) { e.dialErr.Store(&err) })
 	}))
 	if p.cfg.Token != "" {
-		e.dial = append(e.dial, grpc.WithPerRPCCredentials(token(p.cfg.Token)))
+		e.dial = append(e.dial, grpc.WithPerRPCCredentials(token(userfile.TrimSecret(p.cfg.Token))))
 	}
 	p.byAddr[addr] = e
 	return e
@@ -123,6 +125,9 @@ func (p *pool) pick(last *endpoint) *endpoint {
 func (p *pool) failed(e *endpoint, avoid time.Duration) {
 	e.avoided.Store(time.Now().Add(avoid).UnixNano())
 	p.leader.CompareAndSwap(e, nil)
+	if p.cfg.FixedEndpoints {
+		e.redial()
+	}
 	n := uint32(len(p.endpoints)) // at most endpointsMax
 	if at := p.current.Load(); p.endpoints[at%n] == e {
 		p.current.CompareAndSwap(at, (at+1)%n)
@@ -139,7 +144,7 @@ func (p *pool) learn(addr string) *endpoint {
 	defer p.mu.Unlock()
 	e := p.byAddr[addr]
 	if e == nil {
-		if p.closed || len(p.byAddr) >= endpointsMax {
+		if p.closed || p.cfg.FixedEndpoints || len(p.byAddr) >= endpointsMax {
 			return nil
 		}
 		e = p.add(addr)

@@ -87,7 +87,7 @@ func errTicketForgotten(ticket uint64) error {
 // [lockcluster.StatusExpired], and Results tells which. After the deadline of ctx the result is else
 // [lockcluster.StatusTimedOut]. Without a deadline the request is also given up when the client
 // has not reached the cluster for two minutes. progress, if not nil, is called at once and then about every
-// interval while it waits.
+// interval while it waits. With req.Heartbeat it sends the heartbeats, so the request leaves the queue if this process dies.
 func (c *Client) AcquireWait(ctx context.Context, req lockcluster.AcquireBatch, interval time.Duration, progress Progress) (lockcluster.Result, error) {
 	req.Wait = true
 	if req.Timeout == 0 && req.Session == "" {
@@ -103,6 +103,7 @@ func (c *Client) AcquireWait(ctx context.Context, req lockcluster.AcquireBatch, 
 		return res, err
 	}
 	ns, ticket, index := req.Locks[0].Key.Namespace, res.Ticket, res.Index
+	defer c.sendHeartbeats(ctx, ns, ticket, req.Heartbeat)()
 	_, limited := ctx.Deadline()
 	for heard := time.Now(); ; {
 		turn, cancel := context.WithTimeout(ctx, min(cmp.Or(interval, awaitPoll), awaitPoll)+c.cfg.Timeout)

@@ -61,7 +61,7 @@ func (o readOptions) kind() callKind {
 func (c *Client) GetLock(ctx context.Context, ns, text string, opts ...ReadOption) (*lockcluster.Lock, ReadInfo, error) {
 	o := readOptionsOf(opts)
 	out := &pb.GetResponse{}
-	in := &pb.GetRequest{Namespace: ns, Text: text, Stale: o.stale, IncludeValue: c.cfg.WithValues}
+	in := &pb.GetRequest{Namespace: ns, Text: text, Stale: o.stale, IncludeValue: c.cfg.WithValues, Exact: c.cfg.ExactValues}
 	err := c.call(ctx, o.kind(), pb.LockService_Get_FullMethodName, in, out)
 	return wire.LockFromPB(out.GetLock()), infoFromPB(out.GetRead(), o.stale), err
 }
@@ -70,18 +70,19 @@ func (c *Client) GetLock(ctx context.Context, ns, text string, opts ...ReadOptio
 func (c *Client) GetCommandLock(ctx context.Context, ns, name string, opts ...ReadOption) (*lockcluster.CommandLock, ReadInfo, error) {
 	o := readOptionsOf(opts)
 	out := &pb.CheckCommandResponse{}
-	in := &pb.CheckCommandRequest{Namespace: ns, Name: name, Stale: o.stale, IncludeValue: c.cfg.WithValues}
+	in := &pb.CheckCommandRequest{Namespace: ns, Name: name, Stale: o.stale, IncludeValue: c.cfg.WithValues, Exact: c.cfg.ExactValues}
 	err := c.call(ctx, o.kind(), pb.LockService_CheckCommand_FullMethodName, in, out)
 	return wire.CommandLockFromPB(out.GetCommandLock()), infoFromPB(out.GetRead(), o.stale), err
 }
 
 // GetDocument returns the document under key, nil if there is none. Its value
 // comes without the user-info of URLs and the pull request's text, and is nil
-// when the stored bytes are not JSON.
+// when the stored bytes are not JSON, unless [Config.ExactValues] is set.
 func (c *Client) GetDocument(ctx context.Context, ns, key string, opts ...ReadOption) (*lockcluster.Document, ReadInfo, error) {
 	o := readOptionsOf(opts)
 	out := &pb.GetDocumentResponse{}
-	err := c.call(ctx, o.kind(), pb.LockService_GetDocument_FullMethodName, &pb.GetDocumentRequest{Namespace: ns, Key: key, Stale: o.stale}, out)
+	in := &pb.GetDocumentRequest{Namespace: ns, Key: key, Stale: o.stale, Exact: c.cfg.ExactValues}
+	err := c.call(ctx, o.kind(), pb.LockService_GetDocument_FullMethodName, in, out)
 	return wire.DocumentFromPB(out.GetDocument()), infoFromPB(out.GetRead(), o.stale), err
 }
 
@@ -139,7 +140,7 @@ func (c *Client) CollectLocks(ctx context.Context, filter LockFilter, opts ...Re
 func (c *Client) list(ctx context.Context, f LockFilter, o readOptions, each func(*lockcluster.Lock) error, again func() bool) (ReadInfo, error) {
 	in := &pb.ListRequest{
 		Namespace: f.Namespace, Repo: f.Repo, Pull: int64(f.Pull), Prefix: f.Prefix, After: f.After,
-		Limit: uint64(max(0, f.Limit)), IncludeValue: c.cfg.WithValues, Stale: o.stale,
+		Limit: uint64(max(0, f.Limit)), IncludeValue: c.cfg.WithValues, Exact: c.cfg.ExactValues, Stale: o.stale,
 	}
 	var d wire.ListDecoder
 	err := c.stream(ctx, o.kind(), again, func(ctx context.Context, cc *grpc.ClientConn, w *watch) error {

@@ -1,10 +1,9 @@
-// Package console is the page that a node shows in a browser: whether the cluster is
-// well, its nodes, and who holds which lock. It is made on the server, needs no other
-// file and runs no script. It shows nothing that is stored beside a lock.
+// Package console is a node's web UI: health, locks, queues, replicas, migration and audit log, with
+// actions for operators. It is rendered on the server and needs no other file. Of the value stored
+// with a lock it shows only the pull request's URL.
 package console
 
 import (
-	"bytes"
 	"context"
 	_ "embed"
 	"fmt"
@@ -27,15 +26,33 @@ type Page struct {
 	Cluster  lockcluster.ClusterStatus
 	Locks    []Lock // the longest held first, at most [LocksMax]
 	Commands []Command
+	Kept     []Kept // the oldest first, at most [LocksMax]
 	// Maintenances say who keeps locks from being taken, and why. They are no problem of the cluster.
 	Maintenances []string
 	Now          time.Time
+	Waiters      []Waiter // at most [LocksMax]
+	Matches      int      // locks or waiters on all pages of the query
+	Unavailable  bool     // the query's locks or waiters could not be read
+}
+
+// Waiter is a request in the queue of a lock.
+type Waiter struct {
+	lockcluster.Ticket
+	Holder string // of the lock; empty: none
 }
 
 // Command is a command that nobody can run, in any repository.
 type Command struct {
 	Namespace, Name string
 	Since           time.Time // zero: not known
+}
+
+// Kept is a lock that is still held after a Redis client tried to release it.
+type Kept struct {
+	Namespace, Key string
+	Holder         string // empty for a command lock
+	PullURL        string
+	At             time.Time // of the unlock
 }
 
 // Lock is one held lock.
@@ -45,54 +62,29 @@ type Lock struct {
 	PullURL string // of the pull request that holds it, if there is one
 	User    string
 	Since   time.Time // zero: not known
+	Expires time.Time // zero: never
+	Reason  string
+	Waiting int    // length of its queue
+	Next    string // the first waiter
 }
 
 //go:embed page.html
 var source string
 
-var page = template.Must(template.New("page").Funcs(template.FuncMap{"age": Age, "place": place, "sentence": sentence}).Parse(source))
+var page = template.Must(template.New("page").Funcs(template.FuncMap{"age": Age, "name": Name, "place": place, "sentence": sentence}).Parse(source))
 
 // Handler shows the page that read returns. What read could not find out is for it to
 // say in the notes of the cluster; its error is shown alone.
 func Handler(read func(ctx context.Context) (Page, error)) http.Handler {
-	busy := make(chan struct{}, 2)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case busy <- struct{}{}:
-			defer func() { <-busy }()
-		default:
-			http.Error(w, "too many requests at a time, try again in a moment", http.StatusServiceUnavailable)
-			return
-		}
-		ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
-		defer cancel()
+	return New(Config{Read: func(ctx context.Context, _ Query) (Page, error) {
 		p, err := read(ctx)
-		var body bytes.Buffer
-		if err == nil {
-			err = page.Execute(&body, view{p, problems(&p.Cluster)})
-		}
-		if err != nil {
-			http.Error(w, "this page cannot be shown: "+err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		h := w.Header()
-		h.Set("Content-Type", "text/html; charset=utf-8")
-		h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
-		h.Set("Referrer-Policy", "no-referrer")
-		h.Set("X-Content-Type-Options", "nosniff")
-		h.Set("Cache-Control", "no-store")
-		_, _ = w.Write(body.Bytes()) // the browser has gone if this fails
-	})
-}
-
-// view is what the template gets.
-type view struct {
-	Page
-	Problems []string
+		p.Unavailable = p.Unavailable || p.Cluster.Locks > 0 && len(p.Locks) == 0
+		return p, err
+	}})
 }
 
 // Up counts the voters that answer.
-func (v view) Up() (n int) {
+func (v *view) Up() (n int) {
 	for _, m := range voters(&v.Cluster) {
 		if m.Reachable {
 			n++
@@ -102,10 +94,10 @@ func (v view) Up() (n int) {
 }
 
 // Voters counts the nodes that elect a leader.
-func (v view) Voters() int { return len(voters(&v.Cluster)) }
+func (v *view) Voters() int { return len(voters(&v.Cluster)) }
 
 // Behind says how far a node is behind the leader's log.
-func (v view) Behind(m lockcluster.MemberStatus) string {
+func (v *view) Behind(m lockcluster.MemberStatus) string {
 	switch {
 	case !m.Reachable:
 		return ""
@@ -118,24 +110,8 @@ func (v view) Behind(m lockcluster.MemberStatus) string {
 	return "1 entry behind"
 }
 
-// Decides says in words who decides about locks.
-func (v view) Decides() string {
-	switch v.Cluster.Mode {
-	case lockcluster.ModeEnhanced.String():
-		return "this cluster decides about all locks"
-	case "disabled":
-		return "enhanced locking is turned off"
-	case lockcluster.ModeGradual.String():
-		return "this cluster decides about some locks, Atlantis's own store about the others (mode gradual)"
-	}
-	if v.Cluster.ActiveSystem == lockcluster.SystemEnhanced.String() {
-		return "this cluster decides, Atlantis's own store has a copy (mode " + v.Cluster.Mode + ")"
-	}
-	return "Atlantis's own store decides, this cluster passes requests on (mode " + v.Cluster.Mode + ")"
-}
-
 // Namespaces reports whether locks have to be told apart by their namespace.
-func (v view) Namespaces() bool { return len(v.Cluster.Namespaces) > 1 }
+func (v *view) Namespaces() bool { return len(v.Cluster.Namespaces) > 1 }
 
 func voters(s *lockcluster.ClusterStatus) (list []lockcluster.MemberStatus) {
 	for _, m := range s.Members {
@@ -156,16 +132,16 @@ func problems(s *lockcluster.ClusterStatus) (list []string) {
 		}
 	}
 	if s.Leader == "" {
-		list = append(list, fmt.Sprintf("There is no leader: nobody can take or release a lock. %d of %d nodes answer, and %d have to.", up, len(all), len(all)/2+1))
+		list = append(list, fmt.Sprintf("There is no leader: locks cannot be acquired or released. %d of %d nodes are reachable; quorum is %d.", up, len(all), len(all)/2+1))
 	}
 	for _, m := range s.Members {
 		switch {
 		case m.Problem == lockcluster.ProblemOtherKey:
 			list = append(list, fmt.Sprintf("Node %s: %s.", m.ID, m.Problem))
 		case !m.Reachable && up == len(all)/2+1 && len(all) > 1 && m.Suffrage == "voter":
-			list = append(list, fmt.Sprintf("Node %s does not answer. If one more is lost, no lock can be taken.", m.ID))
+			list = append(list, fmt.Sprintf("Node %s is unreachable. One more failure loses quorum.", m.ID))
 		case !m.Reachable:
-			list = append(list, fmt.Sprintf("Node %s does not answer.", m.ID))
+			list = append(list, fmt.Sprintf("Node %s is unreachable.", m.ID))
 		case m.Problem != "":
 			list = append(list, fmt.Sprintf("Node %s: %s.", m.ID, strings.TrimSuffix(m.Problem, ".")))
 		}

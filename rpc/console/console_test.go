@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 var now = time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC)
@@ -51,17 +52,17 @@ func TestPageSaysWhetherTheClusterIsWell(t *testing.T) {
 		want   []string
 	}{
 		"well": {func(*Page) {}, []string{
-			"Everything is well.", "3 of 3 nodes</a> answer, n1 leads", `<a href="https://github.com/acme/infra/pull/7">pull request #7</a>`, "3 d 3 h", "&lt;script&gt;",
+			"Healthy", "3 of 3 nodes reachable · leader n1", `<a href="https://github.com/acme/infra/pull/7">pull request #7</a>`, "3 d 3 h", "&lt;script&gt;",
 		}},
-		"one node away": {func(p *Page) { p.Cluster.Members[2].Reachable = false }, []string{"Node n3 does not answer. If one more is lost, no lock can be taken.", "2 of 3 nodes"}},
+		"one node away": {func(p *Page) { p.Cluster.Members[2].Reachable = false }, []string{"Node n3 is unreachable. One more failure loses quorum.", "2 of 3 nodes"}},
 		"no leader": {func(p *Page) {
 			p.Cluster.Leader, p.Cluster.Members[1].Reachable, p.Cluster.Members[2].Reachable = "", false, false
-		}, []string{"There is no leader: nobody can take or release a lock. 1 of 3 nodes answer, and 2 have to."}},
+		}, []string{"There is no leader: locks cannot be acquired or released. 1 of 3 nodes are reachable; quorum is 2."}},
 		"behind":   {func(p *Page) { p.Cluster.Members[1].AppliedIndex = 40 }, []string{"50 entries behind"}},
-		"commands": {func(p *Page) { p.Commands = []Command{{"default", "apply", now.Add(-time.Minute)}} }, []string{"Nobody can run <strong>apply</strong>", "for 1 min"}},
+		"commands": {func(p *Page) { p.Commands = []Command{{"default", "apply", now.Add(-time.Minute)}} }, []string{"<strong>apply</strong> is disabled", "age: 1 min"}},
 		"noted":    {func(p *Page) { p.Cluster.Notes = []string{"the legacy system does not answer"} }, []string{"The legacy system does not answer."}},
 		"maintenance": {func(p *Page) { p.Maintenances = []string{"nobody gets a lock of workspace prod"} }, []string{
-			"The cluster is well.", "<p>Nobody gets a lock of workspace prod.</p>", "<title>lockcluster</title>",
+			"<p>Nobody gets a lock of workspace prod.</p>", "<title>lockcluster</title>",
 		}},
 	} {
 		p := healthy()
@@ -72,20 +73,21 @@ func TestPageSaysWhetherTheClusterIsWell(t *testing.T) {
 				t.Errorf("%s: the page lacks %q", name, want)
 			}
 		}
-		if well := strings.Contains(w.Body.String(), "Everything is well"); well != (name == "well" || name == "behind" || name == "commands") || strings.Contains(w.Body.String(), "<script>") {
+		if well := strings.Contains(w.Body.String(), "Healthy"); well != (name == "well" || name == "maintenance" || name == "behind" || name == "commands") || strings.Contains(w.Body.String(), "<script>alert") {
 			t.Errorf("%s: well %t", name, well)
 		}
 	}
-	if w := show(t, Page{}, errors.New("the node stops")); w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "the node stops") {
+	if w := show(t, Page{}, errors.New("the node stops")); w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "The node stops") {
 		t.Errorf("an error: %d %s", w.Code, w.Body)
 	}
 }
 
 // In a real browser the page fits a phone and a desktop, and follows the color scheme.
 func TestPageInABrowser(t *testing.T) {
+	testutil.Long(t)
 	chromium, err := exec.LookPath("chromium")
 	if err != nil {
-		t.Skip("SKIPPED: no chromium on this machine (apt-get install chromium)")
+		t.Skip("SKIPPED: no chromium on this machine (apt-get install chromium); make test-all installs it")
 	}
 	html := show(t, healthy(), nil).Body.Bytes()
 	mux := http.NewServeMux()
@@ -102,6 +104,7 @@ func TestPageInABrowser(t *testing.T) {
 		colors := map[string]bool{}
 		for _, scheme := range []string{"0", "1"} { // dark, light
 			out, err := exec.CommandContext(t.Context(), chromium, "--headless", "--no-sandbox", "--disable-gpu", "--user-data-dir="+t.TempDir(),
+				"--disable-background-networking", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", // no traffic leaves this machine
 				"--blink-settings=preferredColorScheme="+scheme, "--window-size=1400,900", "--virtual-time-budget=5000", "--dump-dom", s.URL+"/?width="+strconv.Itoa(width)).Output()
 			m := measured.FindSubmatch(out)
 			if err != nil || m == nil {

@@ -189,7 +189,7 @@ func (n *Node) Do(ctx context.Context, id lockcluster.RequestID, req lockcluster
 			return lockcluster.Result{}, fmt.Errorf("%w: %w", lockcluster.ErrOutcomeUnknown, ctx.Err())
 		}
 	}
-	return n.sys.Decide(id, req), nil
+	return command.Answer(req, n.sys.Decide(id, req))
 }
 
 // Decide has the rules decide req.
@@ -202,7 +202,7 @@ func (s *System) Decide(id lockcluster.RequestID, req lockcluster.Request) (res 
 	}
 	var ended []state.EndedTicket
 	s.store.Update(s.index, 1, func(tx state.Tx) {
-		a := state.Begin(tx, state.Env{Index: s.index, Term: 1, Now: time.Unix(1_700_000_000, 0).UTC()})
+		a := state.Begin(tx, state.Env{Index: s.index, Term: 1, Level: command.LevelMax, Now: time.Unix(1_700_000_000, 0).UTC()})
 		res = a.Do(command.Command{ID: id, Request: req})
 		a.End()
 		ended = a.Ended()

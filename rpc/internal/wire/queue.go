@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"fmt"
+
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/lockcluster/lockcluster"
@@ -10,7 +12,7 @@ import (
 // This file translates sessions, and requests that wait.
 
 func acquireBatchToPB(r lockcluster.AcquireBatch) *pb.AcquireBatchRequest {
-	out := &pb.AcquireBatchRequest{Wait: r.Wait, Async: r.Async, Timeout: durationToPB(r.Timeout), Session: r.Session, Reason: validText(r.Reason)}
+	out := &pb.AcquireBatchRequest{Wait: r.Wait, Async: r.Async, Timeout: durationToPB(r.Timeout), Session: r.Session, Reason: validText(r.Reason), Heartbeat: durationToPB(r.Heartbeat)}
 	for _, l := range r.Locks {
 		out.Locks = append(out.Locks, acquireToPB(l))
 	}
@@ -20,6 +22,9 @@ func acquireBatchToPB(r lockcluster.AcquireBatch) *pb.AcquireBatchRequest {
 func acquireBatchFromPB(r *pb.AcquireBatchRequest, _ string) (lockcluster.AcquireBatch, error) {
 	timeout, err := ttlFromPB(r.GetTimeout())
 	out := lockcluster.AcquireBatch{Wait: r.GetWait(), Async: r.GetAsync(), Timeout: timeout, Session: r.GetSession(), Reason: r.GetReason()}
+	if err == nil {
+		out.Heartbeat, err = ttlFromPB(r.GetHeartbeat())
+	}
 	for _, l := range r.GetLocks() {
 		lock, lockErr := acquireFromPB(l, "")
 		if lockErr != nil {
@@ -79,11 +84,11 @@ func openSessionFromPB(r *pb.OpenSessionRequest, ns string) (lockcluster.OpenSes
 }
 
 func keepAliveToPB(r lockcluster.KeepAlive) *pb.KeepAliveRequest {
-	return &pb.KeepAliveRequest{Namespace: r.Namespace, Session: r.Session}
+	return &pb.KeepAliveRequest{Namespace: r.Namespace, Session: r.Session, Ticket: r.Ticket}
 }
 
 func keepAliveFromPB(r *pb.KeepAliveRequest, ns string) (lockcluster.KeepAlive, error) {
-	return lockcluster.KeepAlive{Namespace: NamespaceOf(ns, r.GetNamespace()), Session: r.GetSession()}, nil
+	return lockcluster.KeepAlive{Namespace: NamespaceOf(ns, r.GetNamespace()), Session: r.GetSession(), Ticket: r.GetTicket()}, nil
 }
 
 func closeSessionToPB(r lockcluster.CloseSession) *pb.CloseSessionRequest {
@@ -107,11 +112,21 @@ func forceReleaseFromPB(r *pb.ForceReleaseRequest, ns string) (lockcluster.Force
 }
 
 func setMaintenanceToPB(r lockcluster.SetMaintenance) *pb.SetMaintenanceRequest {
+	if r.Freeze {
+		return &pb.SetMaintenanceRequest{Freeze: MaintenanceToPB(&r.Maintenance), End: r.End}
+	}
 	return &pb.SetMaintenanceRequest{Maintenance: MaintenanceToPB(&r.Maintenance), End: r.End}
 }
 
 func setMaintenanceFromPB(r *pb.SetMaintenanceRequest, ns string) (lockcluster.SetMaintenance, error) {
 	m := MaintenanceFromPB(r.GetMaintenance())
+	if r.GetFreeze() != nil {
+		if r.GetMaintenance() != nil {
+			return lockcluster.SetMaintenance{}, fmt.Errorf("%w: set maintenance or freeze, not both", lockcluster.ErrInvalid)
+		}
+		m = MaintenanceFromPB(r.GetFreeze())
+		m.Freeze = true
+	}
 	m.Namespace = NamespaceOf(ns, m.Namespace)
 	return lockcluster.SetMaintenance{Maintenance: m, End: r.GetEnd()}, nil
 }
@@ -120,7 +135,7 @@ func setMaintenanceFromPB(r *pb.SetMaintenanceRequest, ns string) (lockcluster.S
 func MaintenanceToPB(m *lockcluster.Maintenance) *pb.Maintenance {
 	return &pb.Maintenance{
 		Namespace: m.Namespace, Repo: validText(m.Repo), Workspace: validText(m.Workspace), Actor: validText(m.Actor), Reason: validText(m.Reason),
-		Since: timeToPB(m.Since),
+		Since: timeToPB(m.Since), Freeze: m.Freeze,
 	}
 }
 
@@ -128,6 +143,7 @@ func MaintenanceToPB(m *lockcluster.Maintenance) *pb.Maintenance {
 func MaintenanceFromPB(m *pb.Maintenance) lockcluster.Maintenance {
 	return lockcluster.Maintenance{
 		Namespace: m.GetNamespace(), Repo: m.GetRepo(), Workspace: m.GetWorkspace(), Actor: m.GetActor(), Reason: m.GetReason(), Since: timeOfPB(m.GetSince(), 0),
+		Freeze: m.GetFreeze(),
 	}
 }
 

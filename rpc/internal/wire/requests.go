@@ -181,7 +181,7 @@ func acquireFromPB(r *pb.AcquireRequest, ns string) (lockcluster.Acquire, error)
 }
 
 func releaseToPB(r lockcluster.Release) *pb.ReleaseRequest {
-	out := &pb.ReleaseRequest{Namespace: r.Namespace, Text: r.Text}
+	out := &pb.ReleaseRequest{Namespace: r.Namespace, Text: r.Text, Keep: durationToPB(r.Keep)}
 	if g := r.Guard; g != (lockcluster.Guard{}) {
 		out.Guard = &pb.Guard{Pull: int64(g.Pull), Token: TokenToPB(g.Token), Revision: g.Revision}
 		if g.Owner != nil {
@@ -193,15 +193,16 @@ func releaseToPB(r lockcluster.Release) *pb.ReleaseRequest {
 
 func releaseFromPB(r *pb.ReleaseRequest, ns string) (lockcluster.Release, error) {
 	g := r.GetGuard()
+	keep, err := ttlFromPB(r.GetKeep())
 	out := lockcluster.Release{
-		Namespace: NamespaceOf(ns, r.GetNamespace()), Text: r.GetText(),
+		Namespace: NamespaceOf(ns, r.GetNamespace()), Text: r.GetText(), Keep: keep,
 		Guard: lockcluster.Guard{Pull: int(g.GetPull()), Token: TokenFromPB(g.GetToken()), Revision: g.GetRevision()},
 	}
 	if g.GetOwner() != nil {
 		owner := ownerFromPB(g.GetOwner())
 		out.Guard.Owner = &owner
 	}
-	return out, nil
+	return out, err
 }
 
 func releaseByPullToPB(r lockcluster.ReleaseByPull) *pb.ReleaseByPullRequest {
@@ -275,8 +276,9 @@ func txnToPB(r lockcluster.Txn) (*pb.TxnRequest, error) {
 	for _, c := range r.Ranges {
 		out.Ranges = append(out.Ranges, &pb.RangeCondition{Kind: pb.RecordKind(c.Kind), Prefix: c.Prefix, Digest: c.Digest})
 	}
+	base, _ := lockcluster.BaseNamespace(r.Namespace)
 	for _, req := range r.Requests {
-		if ns := command.NamespaceOf(req); ns != r.Namespace && ns != "" {
+		if ns := command.NamespaceOf(req); ns != r.Namespace && ns != base && ns != "" {
 			return nil, fmt.Errorf("%w: a transaction in namespace %s holds a request for %s", lockcluster.ErrInvalid, r.Namespace, ns)
 		}
 		f := forms[reflect.TypeOf(req)]
@@ -306,6 +308,10 @@ func txnFromPB(r *pb.TxnRequest, _ string) (lockcluster.Txn, error) {
 			Kind: lockcluster.RecordKind(lowByte(int32(c.GetKind()))), Prefix: c.GetPrefix(), Digest: c.GetDigest(),
 		})
 	}
+	inherited := out.Namespace
+	if lockcluster.IsAgentNamespace(inherited) {
+		inherited = ""
+	}
 	for _, op := range r.GetOperations() {
 		o := op.ProtoReflect()
 		field := o.WhichOneof(o.Descriptor().Oneofs().Get(0))
@@ -313,7 +319,7 @@ func txnFromPB(r *pb.TxnRequest, _ string) (lockcluster.Txn, error) {
 			return out, fmt.Errorf("%w: an operation of the transaction is empty, or newer than this node", lockcluster.ErrInvalid)
 		}
 		m := o.Get(field).Message().Interface().(Message)
-		req, err := forms[reflect.TypeOf(m)].fromPB(m, out.Namespace)
+		req, err := forms[reflect.TypeOf(m)].fromPB(m, inherited)
 		if err != nil {
 			return out, err
 		}

@@ -236,7 +236,10 @@ func ResultToPB(r *lockcluster.Result, shown Shown) *pb.Result {
 	out := &pb.Result{
 		Status: pb.Status(r.Status), Index: r.Index, Lock: LockToPB(r.Lock, shown),
 		CommandLock: CommandLockToPB(r.CommandLock, shown), Document: DocumentToPB(r.Document, shown),
-		Token: TokenToPB(r.Token), Text: validText(r.Text), Ticket: r.Ticket,
+		Token: TokenToPB(r.Token), Text: validText(r.Text), Ticket: r.Ticket, Code: validText(string(r.Code)),
+	}
+	for _, arg := range r.Args {
+		out.Args = append(out.Args, validText(arg))
 	}
 	if len(r.Locks) > 0 {
 		out.Locks = make([]*pb.Lock, len(r.Locks))
@@ -258,7 +261,7 @@ func ResultFromPB(r *pb.Result) lockcluster.Result {
 	out := lockcluster.Result{
 		Status: lockcluster.Status(lowByte(int32(r.GetStatus()))), Index: r.GetIndex(), Lock: LockFromPB(r.GetLock()),
 		CommandLock: CommandLockFromPB(r.GetCommandLock()), Document: DocumentFromPB(r.GetDocument()),
-		Token: TokenFromPB(r.GetToken()), Text: r.GetText(), Ticket: r.GetTicket(),
+		Token: TokenFromPB(r.GetToken()), Text: r.GetText(), Ticket: r.GetTicket(), Code: lockcluster.Code(r.GetCode()), Args: r.GetArgs(),
 	}
 	for _, l := range r.GetLocks() {
 		out.Locks = append(out.Locks, *LockFromPB(l))

@@ -305,9 +305,13 @@ type ReleaseRequest struct {
 	// Empty means "default".
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The lock key's text form, exactly.
-	Text          string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
-	Guard         *Guard `protobuf:"bytes,4,opt,name=guard,proto3" json:"guard,omitempty"`
-	IncludeValue  bool   `protobuf:"varint,5,opt,name=include_value,json=includeValue,proto3" json:"include_value,omitempty"`
+	Text         string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	Guard        *Guard `protobuf:"bytes,4,opt,name=guard,proto3" json:"guard,omitempty"`
+	IncludeValue bool   `protobuf:"varint,5,opt,name=include_value,json=includeValue,proto3" json:"include_value,omitempty"`
+	// Keeps the lock for its owner for this long: no waiting request gets it, and no
+	// maintenance stops the owner from taking it again. A release without keep hands
+	// over all locks kept for the owner. Ignored until all nodes support it.
+	Keep          *durationpb.Duration `protobuf:"bytes,6,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -375,6 +379,13 @@ func (x *ReleaseRequest) GetIncludeValue() bool {
 		return x.IncludeValue
 	}
 	return false
+}
+
+func (x *ReleaseRequest) GetKeep() *durationpb.Duration {
+	if x != nil {
+		return x.Keep
+	}
+	return nil
 }
 
 type ReleaseResponse struct {
@@ -690,7 +701,9 @@ type GetRequest struct {
 	Text         string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
 	IncludeValue bool   `protobuf:"varint,3,opt,name=include_value,json=includeValue,proto3" json:"include_value,omitempty"`
 	// Answer from this node's state at once, which may be behind.
-	Stale         bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Return the exact stored bytes, credentials included. Takes the role client.
+	Exact         bool `protobuf:"varint,5,opt,name=exact,proto3" json:"exact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -749,6 +762,13 @@ func (x *GetRequest) GetIncludeValue() bool {
 func (x *GetRequest) GetStale() bool {
 	if x != nil {
 		return x.Stale
+	}
+	return false
+}
+
+func (x *GetRequest) GetExact() bool {
+	if x != nil {
+		return x.Exact
 	}
 	return false
 }
@@ -818,9 +838,11 @@ type ListRequest struct {
 	// Only locks whose key text is greater, to go on with a listing.
 	After string `protobuf:"bytes,5,opt,name=after,proto3" json:"after,omitempty"`
 	// At most this many; 0 means all.
-	Limit         uint64 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`
-	IncludeValue  bool   `protobuf:"varint,7,opt,name=include_value,json=includeValue,proto3" json:"include_value,omitempty"`
-	Stale         bool   `protobuf:"varint,8,opt,name=stale,proto3" json:"stale,omitempty"`
+	Limit        uint64 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`
+	IncludeValue bool   `protobuf:"varint,7,opt,name=include_value,json=includeValue,proto3" json:"include_value,omitempty"`
+	Stale        bool   `protobuf:"varint,8,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Return the exact stored bytes, credentials included. Takes the role client.
+	Exact         bool `protobuf:"varint,9,opt,name=exact,proto3" json:"exact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -907,6 +929,13 @@ func (x *ListRequest) GetIncludeValue() bool {
 func (x *ListRequest) GetStale() bool {
 	if x != nil {
 		return x.Stale
+	}
+	return false
+}
+
+func (x *ListRequest) GetExact() bool {
+	if x != nil {
+		return x.Exact
 	}
 	return false
 }
@@ -1235,11 +1264,13 @@ func (x *UnlockCommandResponse) GetResult() *Result {
 }
 
 type CheckCommandRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	IncludeValue  bool                   `protobuf:"varint,3,opt,name=include_value,json=includeValue,proto3" json:"include_value,omitempty"`
-	Stale         bool                   `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Namespace    string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name         string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	IncludeValue bool                   `protobuf:"varint,3,opt,name=include_value,json=includeValue,proto3" json:"include_value,omitempty"`
+	Stale        bool                   `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Return the exact stored bytes, credentials included. Takes the role client.
+	Exact         bool `protobuf:"varint,5,opt,name=exact,proto3" json:"exact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1302,6 +1333,13 @@ func (x *CheckCommandRequest) GetStale() bool {
 	return false
 }
 
+func (x *CheckCommandRequest) GetExact() bool {
+	if x != nil {
+		return x.Exact
+	}
+	return false
+}
+
 type CheckCommandResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unset when the command is not locked.
@@ -1356,10 +1394,12 @@ func (x *CheckCommandResponse) GetRead() *ReadInfo {
 }
 
 type GetDocumentRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Stale         bool                   `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Key       string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Stale     bool                   `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Return the exact stored bytes, credentials included. Takes the role client.
+	Exact         bool `protobuf:"varint,4,opt,name=exact,proto3" json:"exact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1411,6 +1451,13 @@ func (x *GetDocumentRequest) GetKey() string {
 func (x *GetDocumentRequest) GetStale() bool {
 	if x != nil {
 		return x.Stale
+	}
+	return false
+}
+
+func (x *GetDocumentRequest) GetExact() bool {
+	if x != nil {
+		return x.Exact
 	}
 	return false
 }
@@ -2169,10 +2216,12 @@ type TxnRequest struct {
 	Meta      *RequestMeta           `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
 	Namespace string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// At most 10,000 conditions, ranges and operations together.
-	Conditions    []*Condition      `protobuf:"bytes,3,rep,name=conditions,proto3" json:"conditions,omitempty"`
-	Ranges        []*RangeCondition `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	Operations    []*Operation      `protobuf:"bytes,5,rep,name=operations,proto3" json:"operations,omitempty"`
-	IncludeValue  bool              `protobuf:"varint,6,opt,name=include_value,json=includeValue,proto3" json:"include_value,omitempty"`
+	Conditions []*Condition      `protobuf:"bytes,3,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	Ranges     []*RangeCondition `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	// They belong to the transaction's namespace. Only in an agent namespace does
+	// each name its own.
+	Operations    []*Operation `protobuf:"bytes,5,rep,name=operations,proto3" json:"operations,omitempty"`
+	IncludeValue  bool         `protobuf:"varint,6,opt,name=include_value,json=includeValue,proto3" json:"include_value,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2439,7 +2488,10 @@ type AcquireBatchRequest struct {
 	// The locks and the wait end with this session.
 	Session string `protobuf:"bytes,6,opt,name=session,proto3" json:"session,omitempty"`
 	// Shown to whoever is refused these locks; at most 512 bytes.
-	Reason        string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Cancels the wait when no KeepAlive has named its ticket for this long. Ignored
+	// until all nodes support it.
+	Heartbeat     *durationpb.Duration `protobuf:"bytes,8,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2521,6 +2573,13 @@ func (x *AcquireBatchRequest) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *AcquireBatchRequest) GetHeartbeat() *durationpb.Duration {
+	if x != nil {
+		return x.Heartbeat
+	}
+	return nil
 }
 
 type AcquireBatchResponse struct {
@@ -3408,10 +3467,12 @@ func (x *OpenSessionResponse) GetResult() *Result {
 }
 
 type KeepAliveRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Meta          *RequestMeta           `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
-	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Session       string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Meta      *RequestMeta           `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	Namespace string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Session   string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
+	// Instead of session: a waiting request with a heartbeat.
+	Ticket        uint64 `protobuf:"varint,4,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3465,6 +3526,13 @@ func (x *KeepAliveRequest) GetSession() string {
 		return x.Session
 	}
 	return ""
+}
+
+func (x *KeepAliveRequest) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
+	}
+	return 0
 }
 
 type KeepAliveResponse struct {
@@ -3751,7 +3819,10 @@ type SetMaintenanceRequest struct {
 	Meta        *RequestMeta           `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
 	Maintenance *Maintenance           `protobuf:"bytes,2,opt,name=maintenance,proto3" json:"maintenance,omitempty"`
 	// End it.
-	End           bool `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`
+	End bool `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`
+	// In place of maintenance, for one with freeze set. A node of an earlier version rejects this
+	// form, whereas it would ignore maintenance.freeze and begin an ordinary maintenance.
+	Freeze        *Maintenance `protobuf:"bytes,4,opt,name=freeze,proto3" json:"freeze,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3805,6 +3876,13 @@ func (x *SetMaintenanceRequest) GetEnd() bool {
 		return x.End
 	}
 	return false
+}
+
+func (x *SetMaintenanceRequest) GetFreeze() *Maintenance {
+	if x != nil {
+		return x.Freeze
+	}
+	return nil
 }
 
 type SetMaintenanceResponse struct {
@@ -4272,7 +4350,9 @@ type Maintenance struct {
 	// Shown to whoever is refused.
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Wall time, for display; the cluster sets it.
-	Since         *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`
+	Since *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`
+	// Agents also refuse the applies of pull requests that hold their locks.
+	Freeze        bool `protobuf:"varint,7,opt,name=freeze,proto3" json:"freeze,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4347,6 +4427,13 @@ func (x *Maintenance) GetSince() *timestamppb.Timestamp {
 		return x.Since
 	}
 	return nil
+}
+
+func (x *Maintenance) GetFreeze() bool {
+	if x != nil {
+		return x.Freeze
+	}
+	return false
 }
 
 type MaintenancesRequest struct {
@@ -4708,13 +4795,14 @@ const file_rpc_lockcluster_v1_lock_proto_rawDesc = "" +
 	"\rinclude_value\x18\n" +
 	" \x01(\bR\fincludeValue\"A\n" +
 	"\x0fAcquireResponse\x12.\n" +
-	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\xc5\x01\n" +
+	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\xf4\x01\n" +
 	"\x0eReleaseRequest\x12/\n" +
 	"\x04meta\x18\x01 \x01(\v2\x1b.lockcluster.v1.RequestMetaR\x04meta\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12+\n" +
 	"\x05guard\x18\x04 \x01(\v2\x15.lockcluster.v1.GuardR\x05guard\x12#\n" +
-	"\rinclude_value\x18\x05 \x01(\bR\fincludeValue\"A\n" +
+	"\rinclude_value\x18\x05 \x01(\bR\fincludeValue\x12-\n" +
+	"\x04keep\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x04keep\"A\n" +
 	"\x0fReleaseResponse\x12.\n" +
 	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\xb9\x01\n" +
 	"\x1bReleaseIfOwnedByPullRequest\x12/\n" +
@@ -4734,16 +4822,17 @@ const file_rpc_lockcluster_v1_lock_proto_rawDesc = "" +
 	"\rinclude_value\x18\x06 \x01(\bR\fincludeValue\x122\n" +
 	"\tmax_token\x18\a \x01(\v2\x15.lockcluster.v1.TokenR\bmaxToken\"G\n" +
 	"\x15ReleaseByPullResponse\x12.\n" +
-	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"y\n" +
+	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\x8f\x01\n" +
 	"\n" +
 	"GetRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12#\n" +
 	"\rinclude_value\x18\x03 \x01(\bR\fincludeValue\x12\x14\n" +
-	"\x05stale\x18\x04 \x01(\bR\x05stale\"e\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05stale\x12\x14\n" +
+	"\x05exact\x18\x05 \x01(\bR\x05exact\"e\n" +
 	"\vGetResponse\x12(\n" +
 	"\x04lock\x18\x01 \x01(\v2\x14.lockcluster.v1.LockR\x04lock\x12,\n" +
-	"\x04read\x18\x02 \x01(\v2\x18.lockcluster.v1.ReadInfoR\x04read\"\xd2\x01\n" +
+	"\x04read\x18\x02 \x01(\v2\x18.lockcluster.v1.ReadInfoR\x04read\"\xe8\x01\n" +
 	"\vListRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04repo\x18\x02 \x01(\tR\x04repo\x12\x12\n" +
@@ -4752,7 +4841,8 @@ const file_rpc_lockcluster_v1_lock_proto_rawDesc = "" +
 	"\x05after\x18\x05 \x01(\tR\x05after\x12\x14\n" +
 	"\x05limit\x18\x06 \x01(\x04R\x05limit\x12#\n" +
 	"\rinclude_value\x18\a \x01(\bR\fincludeValue\x12\x14\n" +
-	"\x05stale\x18\b \x01(\bR\x05stale\"h\n" +
+	"\x05stale\x18\b \x01(\bR\x05stale\x12\x14\n" +
+	"\x05exact\x18\t \x01(\bR\x05exact\"h\n" +
 	"\fListResponse\x12*\n" +
 	"\x05locks\x18\x01 \x03(\v2\x14.lockcluster.v1.LockR\x05locks\x12,\n" +
 	"\x04read\x18\x02 \x01(\v2\x18.lockcluster.v1.ReadInfoR\x04read\"\xa4\x02\n" +
@@ -4774,19 +4864,21 @@ const file_rpc_lockcluster_v1_lock_proto_rawDesc = "" +
 	"\rinclude_value\x18\x05 \x01(\bR\fincludeValue\x12+\n" +
 	"\x05token\x18\x06 \x01(\v2\x15.lockcluster.v1.TokenR\x05token\"G\n" +
 	"\x15UnlockCommandResponse\x12.\n" +
-	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\x82\x01\n" +
+	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\x98\x01\n" +
 	"\x13CheckCommandRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12#\n" +
 	"\rinclude_value\x18\x03 \x01(\bR\fincludeValue\x12\x14\n" +
-	"\x05stale\x18\x04 \x01(\bR\x05stale\"\x84\x01\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05stale\x12\x14\n" +
+	"\x05exact\x18\x05 \x01(\bR\x05exact\"\x84\x01\n" +
 	"\x14CheckCommandResponse\x12>\n" +
 	"\fcommand_lock\x18\x01 \x01(\v2\x1b.lockcluster.v1.CommandLockR\vcommandLock\x12,\n" +
-	"\x04read\x18\x02 \x01(\v2\x18.lockcluster.v1.ReadInfoR\x04read\"Z\n" +
+	"\x04read\x18\x02 \x01(\v2\x18.lockcluster.v1.ReadInfoR\x04read\"p\n" +
 	"\x12GetDocumentRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\"y\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12\x14\n" +
+	"\x05exact\x18\x04 \x01(\bR\x05exact\"y\n" +
 	"\x13GetDocumentResponse\x124\n" +
 	"\bdocument\x18\x01 \x01(\v2\x18.lockcluster.v1.DocumentR\bdocument\x12,\n" +
 	"\x04read\x18\x02 \x01(\v2\x18.lockcluster.v1.ReadInfoR\x04read\"\xd0\x02\n" +
@@ -4857,7 +4949,7 @@ const file_rpc_lockcluster_v1_lock_proto_rawDesc = "" +
 	"\tdocuments\x18\x05 \x03(\v2\".lockcluster.v1.PutDocumentRequestR\tdocuments\x12#\n" +
 	"\rinclude_value\x18\x06 \x01(\bR\fincludeValue\"@\n" +
 	"\x0eImportResponse\x12.\n" +
-	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\x8d\x02\n" +
+	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\xc6\x02\n" +
 	"\x13AcquireBatchRequest\x12/\n" +
 	"\x04meta\x18\x01 \x01(\v2\x1b.lockcluster.v1.RequestMetaR\x04meta\x124\n" +
 	"\x05locks\x18\x02 \x03(\v2\x1e.lockcluster.v1.AcquireRequestR\x05locks\x12\x12\n" +
@@ -4865,7 +4957,8 @@ const file_rpc_lockcluster_v1_lock_proto_rawDesc = "" +
 	"\x05async\x18\x04 \x01(\bR\x05async\x123\n" +
 	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x18\n" +
 	"\asession\x18\x06 \x01(\tR\asession\x12\x16\n" +
-	"\x06reason\x18\a \x01(\tR\x06reason\"F\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x127\n" +
+	"\theartbeat\x18\b \x01(\v2\x19.google.protobuf.DurationR\theartbeat\"F\n" +
 	"\x14AcquireBatchResponse\x12.\n" +
 	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\x91\x01\n" +
 	"\fAwaitRequest\x12\x1c\n" +
@@ -4929,11 +5022,12 @@ const file_rpc_lockcluster_v1_lock_proto_rawDesc = "" +
 	"\n" +
 	"lock_delay\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\tlockDelay\"E\n" +
 	"\x13OpenSessionResponse\x12.\n" +
-	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"{\n" +
+	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\x93\x01\n" +
 	"\x10KeepAliveRequest\x12/\n" +
 	"\x04meta\x18\x01 \x01(\v2\x1b.lockcluster.v1.RequestMetaR\x04meta\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x18\n" +
-	"\asession\x18\x03 \x01(\tR\asession\"C\n" +
+	"\asession\x18\x03 \x01(\tR\asession\x12\x16\n" +
+	"\x06ticket\x18\x04 \x01(\x04R\x06ticket\"C\n" +
 	"\x11KeepAliveResponse\x12.\n" +
 	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"~\n" +
 	"\x13CloseSessionRequest\x12/\n" +
@@ -4950,11 +5044,12 @@ const file_rpc_lockcluster_v1_lock_proto_rawDesc = "" +
 	"\x05actor\x18\x05 \x01(\tR\x05actor\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\"F\n" +
 	"\x14ForceReleaseResponse\x12.\n" +
-	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\x99\x01\n" +
+	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\xce\x01\n" +
 	"\x15SetMaintenanceRequest\x12/\n" +
 	"\x04meta\x18\x01 \x01(\v2\x1b.lockcluster.v1.RequestMetaR\x04meta\x12=\n" +
 	"\vmaintenance\x18\x02 \x01(\v2\x1b.lockcluster.v1.MaintenanceR\vmaintenance\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\bR\x03end\"H\n" +
+	"\x03end\x18\x03 \x01(\bR\x03end\x123\n" +
+	"\x06freeze\x18\x04 \x01(\v2\x1b.lockcluster.v1.MaintenanceR\x06freeze\"H\n" +
 	"\x16SetMaintenanceResponse\x12.\n" +
 	"\x06result\x18\x01 \x01(\v2\x16.lockcluster.v1.ResultR\x06result\"\x89\x02\n" +
 	"\x0ePutUserRequest\x12/\n" +
@@ -4987,14 +5082,15 @@ const file_rpc_lockcluster_v1_lock_proto_rawDesc = "" +
 	"\x06tokens\x18\x04 \x01(\rR\x06tokens\x125\n" +
 	"\badded_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aaddedAt\x129\n" +
 	"\n" +
-	"rotated_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\trotatedAt\"\xbd\x01\n" +
+	"rotated_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\trotatedAt\"\xd5\x01\n" +
 	"\vMaintenance\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04repo\x18\x02 \x01(\tR\x04repo\x12\x1c\n" +
 	"\tworkspace\x18\x03 \x01(\tR\tworkspace\x12\x14\n" +
 	"\x05actor\x18\x04 \x01(\tR\x05actor\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x120\n" +
-	"\x05since\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"3\n" +
+	"\x05since\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
+	"\x06freeze\x18\a \x01(\bR\x06freeze\"3\n" +
 	"\x13MaintenancesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"W\n" +
 	"\x14MaintenancesResponse\x12?\n" +
@@ -5178,174 +5274,177 @@ var file_rpc_lockcluster_v1_lock_proto_depIdxs = []int32{
 	76,  // 6: lockcluster.v1.AcquireResponse.result:type_name -> lockcluster.v1.Result
 	70,  // 7: lockcluster.v1.ReleaseRequest.meta:type_name -> lockcluster.v1.RequestMeta
 	77,  // 8: lockcluster.v1.ReleaseRequest.guard:type_name -> lockcluster.v1.Guard
-	76,  // 9: lockcluster.v1.ReleaseResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 10: lockcluster.v1.ReleaseIfOwnedByPullRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	76,  // 11: lockcluster.v1.ReleaseIfOwnedByPullResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 12: lockcluster.v1.ReleaseByPullRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	78,  // 13: lockcluster.v1.ReleaseByPullRequest.max_token:type_name -> lockcluster.v1.Token
-	76,  // 14: lockcluster.v1.ReleaseByPullResponse.result:type_name -> lockcluster.v1.Result
-	79,  // 15: lockcluster.v1.GetResponse.lock:type_name -> lockcluster.v1.Lock
-	80,  // 16: lockcluster.v1.GetResponse.read:type_name -> lockcluster.v1.ReadInfo
-	79,  // 17: lockcluster.v1.ListResponse.locks:type_name -> lockcluster.v1.Lock
-	80,  // 18: lockcluster.v1.ListResponse.read:type_name -> lockcluster.v1.ReadInfo
-	70,  // 19: lockcluster.v1.LockCommandRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	75,  // 20: lockcluster.v1.LockCommandRequest.locked_at:type_name -> google.protobuf.Timestamp
-	76,  // 21: lockcluster.v1.LockCommandResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 22: lockcluster.v1.UnlockCommandRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	78,  // 23: lockcluster.v1.UnlockCommandRequest.token:type_name -> lockcluster.v1.Token
-	76,  // 24: lockcluster.v1.UnlockCommandResponse.result:type_name -> lockcluster.v1.Result
-	81,  // 25: lockcluster.v1.CheckCommandResponse.command_lock:type_name -> lockcluster.v1.CommandLock
-	80,  // 26: lockcluster.v1.CheckCommandResponse.read:type_name -> lockcluster.v1.ReadInfo
-	82,  // 27: lockcluster.v1.GetDocumentResponse.document:type_name -> lockcluster.v1.Document
-	80,  // 28: lockcluster.v1.GetDocumentResponse.read:type_name -> lockcluster.v1.ReadInfo
-	70,  // 29: lockcluster.v1.PutDocumentRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	1,   // 30: lockcluster.v1.PutDocumentRequest.condition:type_name -> lockcluster.v1.PutCondition
-	74,  // 31: lockcluster.v1.PutDocumentRequest.ttl:type_name -> google.protobuf.Duration
-	76,  // 32: lockcluster.v1.PutDocumentResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 33: lockcluster.v1.DeleteDocumentRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	76,  // 34: lockcluster.v1.DeleteDocumentResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 35: lockcluster.v1.SetTTLRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	74,  // 36: lockcluster.v1.SetTTLRequest.ttl:type_name -> google.protobuf.Duration
-	76,  // 37: lockcluster.v1.SetTTLResponse.result:type_name -> lockcluster.v1.Result
-	83,  // 38: lockcluster.v1.Condition.kind:type_name -> lockcluster.v1.RecordKind
-	83,  // 39: lockcluster.v1.RangeCondition.kind:type_name -> lockcluster.v1.RecordKind
-	2,   // 40: lockcluster.v1.Operation.acquire:type_name -> lockcluster.v1.AcquireRequest
-	4,   // 41: lockcluster.v1.Operation.release:type_name -> lockcluster.v1.ReleaseRequest
-	8,   // 42: lockcluster.v1.Operation.release_by_pull:type_name -> lockcluster.v1.ReleaseByPullRequest
-	14,  // 43: lockcluster.v1.Operation.lock_command:type_name -> lockcluster.v1.LockCommandRequest
-	16,  // 44: lockcluster.v1.Operation.unlock_command:type_name -> lockcluster.v1.UnlockCommandRequest
-	22,  // 45: lockcluster.v1.Operation.put_document:type_name -> lockcluster.v1.PutDocumentRequest
-	24,  // 46: lockcluster.v1.Operation.delete_document:type_name -> lockcluster.v1.DeleteDocumentRequest
-	26,  // 47: lockcluster.v1.Operation.set_ttl:type_name -> lockcluster.v1.SetTTLRequest
-	70,  // 48: lockcluster.v1.TxnRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	28,  // 49: lockcluster.v1.TxnRequest.conditions:type_name -> lockcluster.v1.Condition
-	29,  // 50: lockcluster.v1.TxnRequest.ranges:type_name -> lockcluster.v1.RangeCondition
-	30,  // 51: lockcluster.v1.TxnRequest.operations:type_name -> lockcluster.v1.Operation
-	76,  // 52: lockcluster.v1.TxnResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 53: lockcluster.v1.ImportRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	2,   // 54: lockcluster.v1.ImportRequest.locks:type_name -> lockcluster.v1.AcquireRequest
-	14,  // 55: lockcluster.v1.ImportRequest.command_locks:type_name -> lockcluster.v1.LockCommandRequest
-	22,  // 56: lockcluster.v1.ImportRequest.documents:type_name -> lockcluster.v1.PutDocumentRequest
-	76,  // 57: lockcluster.v1.ImportResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 58: lockcluster.v1.AcquireBatchRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	2,   // 59: lockcluster.v1.AcquireBatchRequest.locks:type_name -> lockcluster.v1.AcquireRequest
-	74,  // 60: lockcluster.v1.AcquireBatchRequest.timeout:type_name -> google.protobuf.Duration
-	76,  // 61: lockcluster.v1.AcquireBatchResponse.result:type_name -> lockcluster.v1.Result
-	76,  // 62: lockcluster.v1.AwaitResponse.result:type_name -> lockcluster.v1.Result
-	39,  // 63: lockcluster.v1.AwaitResponse.ticket:type_name -> lockcluster.v1.Ticket
-	72,  // 64: lockcluster.v1.Ticket.owner:type_name -> lockcluster.v1.Owner
-	73,  // 65: lockcluster.v1.Ticket.priority:type_name -> lockcluster.v1.Priority
-	71,  // 66: lockcluster.v1.Ticket.keys:type_name -> lockcluster.v1.Key
-	75,  // 67: lockcluster.v1.Ticket.since:type_name -> google.protobuf.Timestamp
-	70,  // 68: lockcluster.v1.CancelWaitRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	72,  // 69: lockcluster.v1.CancelWaitRequest.owner:type_name -> lockcluster.v1.Owner
-	76,  // 70: lockcluster.v1.CancelWaitResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 71: lockcluster.v1.ExtendRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	77,  // 72: lockcluster.v1.ExtendRequest.guard:type_name -> lockcluster.v1.Guard
-	74,  // 73: lockcluster.v1.ExtendRequest.ttl:type_name -> google.protobuf.Duration
-	76,  // 74: lockcluster.v1.ExtendResponse.result:type_name -> lockcluster.v1.Result
-	46,  // 75: lockcluster.v1.QueuesResponse.queues:type_name -> lockcluster.v1.Queue
-	80,  // 76: lockcluster.v1.QueuesResponse.read:type_name -> lockcluster.v1.ReadInfo
-	79,  // 77: lockcluster.v1.Queue.holder:type_name -> lockcluster.v1.Lock
-	39,  // 78: lockcluster.v1.Queue.tickets:type_name -> lockcluster.v1.Ticket
-	70,  // 79: lockcluster.v1.OpenSessionRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	74,  // 80: lockcluster.v1.OpenSessionRequest.ttl:type_name -> google.protobuf.Duration
-	74,  // 81: lockcluster.v1.OpenSessionRequest.lock_delay:type_name -> google.protobuf.Duration
-	76,  // 82: lockcluster.v1.OpenSessionResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 83: lockcluster.v1.KeepAliveRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	76,  // 84: lockcluster.v1.KeepAliveResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 85: lockcluster.v1.CloseSessionRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	76,  // 86: lockcluster.v1.CloseSessionResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 87: lockcluster.v1.ForceReleaseRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	78,  // 88: lockcluster.v1.ForceReleaseRequest.token:type_name -> lockcluster.v1.Token
-	76,  // 89: lockcluster.v1.ForceReleaseResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 90: lockcluster.v1.SetMaintenanceRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	64,  // 91: lockcluster.v1.SetMaintenanceRequest.maintenance:type_name -> lockcluster.v1.Maintenance
-	76,  // 92: lockcluster.v1.SetMaintenanceResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 93: lockcluster.v1.PutUserRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	1,   // 94: lockcluster.v1.PutUserRequest.condition:type_name -> lockcluster.v1.PutCondition
-	0,   // 95: lockcluster.v1.PutUserRequest.role:type_name -> lockcluster.v1.Role
-	76,  // 96: lockcluster.v1.PutUserResponse.result:type_name -> lockcluster.v1.Result
-	70,  // 97: lockcluster.v1.RemoveUserRequest.meta:type_name -> lockcluster.v1.RequestMeta
-	76,  // 98: lockcluster.v1.RemoveUserResponse.result:type_name -> lockcluster.v1.Result
-	63,  // 99: lockcluster.v1.UsersResponse.users:type_name -> lockcluster.v1.User
-	80,  // 100: lockcluster.v1.UsersResponse.read:type_name -> lockcluster.v1.ReadInfo
-	0,   // 101: lockcluster.v1.User.role:type_name -> lockcluster.v1.Role
-	75,  // 102: lockcluster.v1.User.added_at:type_name -> google.protobuf.Timestamp
-	75,  // 103: lockcluster.v1.User.rotated_at:type_name -> google.protobuf.Timestamp
-	75,  // 104: lockcluster.v1.Maintenance.since:type_name -> google.protobuf.Timestamp
-	64,  // 105: lockcluster.v1.MaintenancesResponse.maintenances:type_name -> lockcluster.v1.Maintenance
-	69,  // 106: lockcluster.v1.EventsResponse.events:type_name -> lockcluster.v1.Event
-	75,  // 107: lockcluster.v1.Event.time:type_name -> google.protobuf.Timestamp
-	72,  // 108: lockcluster.v1.Event.owner:type_name -> lockcluster.v1.Owner
-	78,  // 109: lockcluster.v1.Event.token:type_name -> lockcluster.v1.Token
-	2,   // 110: lockcluster.v1.LockService.Acquire:input_type -> lockcluster.v1.AcquireRequest
-	4,   // 111: lockcluster.v1.LockService.Release:input_type -> lockcluster.v1.ReleaseRequest
-	6,   // 112: lockcluster.v1.LockService.ReleaseIfOwnedByPull:input_type -> lockcluster.v1.ReleaseIfOwnedByPullRequest
-	8,   // 113: lockcluster.v1.LockService.ReleaseByPull:input_type -> lockcluster.v1.ReleaseByPullRequest
-	10,  // 114: lockcluster.v1.LockService.Get:input_type -> lockcluster.v1.GetRequest
-	12,  // 115: lockcluster.v1.LockService.List:input_type -> lockcluster.v1.ListRequest
-	14,  // 116: lockcluster.v1.LockService.LockCommand:input_type -> lockcluster.v1.LockCommandRequest
-	16,  // 117: lockcluster.v1.LockService.UnlockCommand:input_type -> lockcluster.v1.UnlockCommandRequest
-	18,  // 118: lockcluster.v1.LockService.CheckCommand:input_type -> lockcluster.v1.CheckCommandRequest
-	20,  // 119: lockcluster.v1.LockService.GetDocument:input_type -> lockcluster.v1.GetDocumentRequest
-	22,  // 120: lockcluster.v1.LockService.PutDocument:input_type -> lockcluster.v1.PutDocumentRequest
-	24,  // 121: lockcluster.v1.LockService.DeleteDocument:input_type -> lockcluster.v1.DeleteDocumentRequest
-	26,  // 122: lockcluster.v1.LockService.SetTTL:input_type -> lockcluster.v1.SetTTLRequest
-	31,  // 123: lockcluster.v1.LockService.Txn:input_type -> lockcluster.v1.TxnRequest
-	33,  // 124: lockcluster.v1.LockService.Import:input_type -> lockcluster.v1.ImportRequest
-	35,  // 125: lockcluster.v1.LockService.AcquireBatch:input_type -> lockcluster.v1.AcquireBatchRequest
-	37,  // 126: lockcluster.v1.LockService.Await:input_type -> lockcluster.v1.AwaitRequest
-	40,  // 127: lockcluster.v1.LockService.CancelWait:input_type -> lockcluster.v1.CancelWaitRequest
-	42,  // 128: lockcluster.v1.LockService.Extend:input_type -> lockcluster.v1.ExtendRequest
-	44,  // 129: lockcluster.v1.LockService.Queues:input_type -> lockcluster.v1.QueuesRequest
-	47,  // 130: lockcluster.v1.LockService.OpenSession:input_type -> lockcluster.v1.OpenSessionRequest
-	49,  // 131: lockcluster.v1.LockService.KeepAlive:input_type -> lockcluster.v1.KeepAliveRequest
-	51,  // 132: lockcluster.v1.LockService.CloseSession:input_type -> lockcluster.v1.CloseSessionRequest
-	53,  // 133: lockcluster.v1.LockService.ForceRelease:input_type -> lockcluster.v1.ForceReleaseRequest
-	55,  // 134: lockcluster.v1.LockService.SetMaintenance:input_type -> lockcluster.v1.SetMaintenanceRequest
-	65,  // 135: lockcluster.v1.LockService.Maintenances:input_type -> lockcluster.v1.MaintenancesRequest
-	57,  // 136: lockcluster.v1.LockService.PutUser:input_type -> lockcluster.v1.PutUserRequest
-	59,  // 137: lockcluster.v1.LockService.RemoveUser:input_type -> lockcluster.v1.RemoveUserRequest
-	61,  // 138: lockcluster.v1.LockService.Users:input_type -> lockcluster.v1.UsersRequest
-	67,  // 139: lockcluster.v1.LockService.Events:input_type -> lockcluster.v1.EventsRequest
-	84,  // 140: lockcluster.v1.LockService.Session:input_type -> lockcluster.v1.SessionRequest
-	3,   // 141: lockcluster.v1.LockService.Acquire:output_type -> lockcluster.v1.AcquireResponse
-	5,   // 142: lockcluster.v1.LockService.Release:output_type -> lockcluster.v1.ReleaseResponse
-	7,   // 143: lockcluster.v1.LockService.ReleaseIfOwnedByPull:output_type -> lockcluster.v1.ReleaseIfOwnedByPullResponse
-	9,   // 144: lockcluster.v1.LockService.ReleaseByPull:output_type -> lockcluster.v1.ReleaseByPullResponse
-	11,  // 145: lockcluster.v1.LockService.Get:output_type -> lockcluster.v1.GetResponse
-	13,  // 146: lockcluster.v1.LockService.List:output_type -> lockcluster.v1.ListResponse
-	15,  // 147: lockcluster.v1.LockService.LockCommand:output_type -> lockcluster.v1.LockCommandResponse
-	17,  // 148: lockcluster.v1.LockService.UnlockCommand:output_type -> lockcluster.v1.UnlockCommandResponse
-	19,  // 149: lockcluster.v1.LockService.CheckCommand:output_type -> lockcluster.v1.CheckCommandResponse
-	21,  // 150: lockcluster.v1.LockService.GetDocument:output_type -> lockcluster.v1.GetDocumentResponse
-	23,  // 151: lockcluster.v1.LockService.PutDocument:output_type -> lockcluster.v1.PutDocumentResponse
-	25,  // 152: lockcluster.v1.LockService.DeleteDocument:output_type -> lockcluster.v1.DeleteDocumentResponse
-	27,  // 153: lockcluster.v1.LockService.SetTTL:output_type -> lockcluster.v1.SetTTLResponse
-	32,  // 154: lockcluster.v1.LockService.Txn:output_type -> lockcluster.v1.TxnResponse
-	34,  // 155: lockcluster.v1.LockService.Import:output_type -> lockcluster.v1.ImportResponse
-	36,  // 156: lockcluster.v1.LockService.AcquireBatch:output_type -> lockcluster.v1.AcquireBatchResponse
-	38,  // 157: lockcluster.v1.LockService.Await:output_type -> lockcluster.v1.AwaitResponse
-	41,  // 158: lockcluster.v1.LockService.CancelWait:output_type -> lockcluster.v1.CancelWaitResponse
-	43,  // 159: lockcluster.v1.LockService.Extend:output_type -> lockcluster.v1.ExtendResponse
-	45,  // 160: lockcluster.v1.LockService.Queues:output_type -> lockcluster.v1.QueuesResponse
-	48,  // 161: lockcluster.v1.LockService.OpenSession:output_type -> lockcluster.v1.OpenSessionResponse
-	50,  // 162: lockcluster.v1.LockService.KeepAlive:output_type -> lockcluster.v1.KeepAliveResponse
-	52,  // 163: lockcluster.v1.LockService.CloseSession:output_type -> lockcluster.v1.CloseSessionResponse
-	54,  // 164: lockcluster.v1.LockService.ForceRelease:output_type -> lockcluster.v1.ForceReleaseResponse
-	56,  // 165: lockcluster.v1.LockService.SetMaintenance:output_type -> lockcluster.v1.SetMaintenanceResponse
-	66,  // 166: lockcluster.v1.LockService.Maintenances:output_type -> lockcluster.v1.MaintenancesResponse
-	58,  // 167: lockcluster.v1.LockService.PutUser:output_type -> lockcluster.v1.PutUserResponse
-	60,  // 168: lockcluster.v1.LockService.RemoveUser:output_type -> lockcluster.v1.RemoveUserResponse
-	62,  // 169: lockcluster.v1.LockService.Users:output_type -> lockcluster.v1.UsersResponse
-	68,  // 170: lockcluster.v1.LockService.Events:output_type -> lockcluster.v1.EventsResponse
-	85,  // 171: lockcluster.v1.LockService.Session:output_type -> lockcluster.v1.SessionResponse
-	141, // [141:172] is the sub-list for method output_type
-	110, // [110:141] is the sub-list for method input_type
-	110, // [110:110] is the sub-list for extension type_name
-	110, // [110:110] is the sub-list for extension extendee
-	0,   // [0:110] is the sub-list for field type_name
+	74,  // 9: lockcluster.v1.ReleaseRequest.keep:type_name -> google.protobuf.Duration
+	76,  // 10: lockcluster.v1.ReleaseResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 11: lockcluster.v1.ReleaseIfOwnedByPullRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	76,  // 12: lockcluster.v1.ReleaseIfOwnedByPullResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 13: lockcluster.v1.ReleaseByPullRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	78,  // 14: lockcluster.v1.ReleaseByPullRequest.max_token:type_name -> lockcluster.v1.Token
+	76,  // 15: lockcluster.v1.ReleaseByPullResponse.result:type_name -> lockcluster.v1.Result
+	79,  // 16: lockcluster.v1.GetResponse.lock:type_name -> lockcluster.v1.Lock
+	80,  // 17: lockcluster.v1.GetResponse.read:type_name -> lockcluster.v1.ReadInfo
+	79,  // 18: lockcluster.v1.ListResponse.locks:type_name -> lockcluster.v1.Lock
+	80,  // 19: lockcluster.v1.ListResponse.read:type_name -> lockcluster.v1.ReadInfo
+	70,  // 20: lockcluster.v1.LockCommandRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	75,  // 21: lockcluster.v1.LockCommandRequest.locked_at:type_name -> google.protobuf.Timestamp
+	76,  // 22: lockcluster.v1.LockCommandResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 23: lockcluster.v1.UnlockCommandRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	78,  // 24: lockcluster.v1.UnlockCommandRequest.token:type_name -> lockcluster.v1.Token
+	76,  // 25: lockcluster.v1.UnlockCommandResponse.result:type_name -> lockcluster.v1.Result
+	81,  // 26: lockcluster.v1.CheckCommandResponse.command_lock:type_name -> lockcluster.v1.CommandLock
+	80,  // 27: lockcluster.v1.CheckCommandResponse.read:type_name -> lockcluster.v1.ReadInfo
+	82,  // 28: lockcluster.v1.GetDocumentResponse.document:type_name -> lockcluster.v1.Document
+	80,  // 29: lockcluster.v1.GetDocumentResponse.read:type_name -> lockcluster.v1.ReadInfo
+	70,  // 30: lockcluster.v1.PutDocumentRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	1,   // 31: lockcluster.v1.PutDocumentRequest.condition:type_name -> lockcluster.v1.PutCondition
+	74,  // 32: lockcluster.v1.PutDocumentRequest.ttl:type_name -> google.protobuf.Duration
+	76,  // 33: lockcluster.v1.PutDocumentResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 34: lockcluster.v1.DeleteDocumentRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	76,  // 35: lockcluster.v1.DeleteDocumentResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 36: lockcluster.v1.SetTTLRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	74,  // 37: lockcluster.v1.SetTTLRequest.ttl:type_name -> google.protobuf.Duration
+	76,  // 38: lockcluster.v1.SetTTLResponse.result:type_name -> lockcluster.v1.Result
+	83,  // 39: lockcluster.v1.Condition.kind:type_name -> lockcluster.v1.RecordKind
+	83,  // 40: lockcluster.v1.RangeCondition.kind:type_name -> lockcluster.v1.RecordKind
+	2,   // 41: lockcluster.v1.Operation.acquire:type_name -> lockcluster.v1.AcquireRequest
+	4,   // 42: lockcluster.v1.Operation.release:type_name -> lockcluster.v1.ReleaseRequest
+	8,   // 43: lockcluster.v1.Operation.release_by_pull:type_name -> lockcluster.v1.ReleaseByPullRequest
+	14,  // 44: lockcluster.v1.Operation.lock_command:type_name -> lockcluster.v1.LockCommandRequest
+	16,  // 45: lockcluster.v1.Operation.unlock_command:type_name -> lockcluster.v1.UnlockCommandRequest
+	22,  // 46: lockcluster.v1.Operation.put_document:type_name -> lockcluster.v1.PutDocumentRequest
+	24,  // 47: lockcluster.v1.Operation.delete_document:type_name -> lockcluster.v1.DeleteDocumentRequest
+	26,  // 48: lockcluster.v1.Operation.set_ttl:type_name -> lockcluster.v1.SetTTLRequest
+	70,  // 49: lockcluster.v1.TxnRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	28,  // 50: lockcluster.v1.TxnRequest.conditions:type_name -> lockcluster.v1.Condition
+	29,  // 51: lockcluster.v1.TxnRequest.ranges:type_name -> lockcluster.v1.RangeCondition
+	30,  // 52: lockcluster.v1.TxnRequest.operations:type_name -> lockcluster.v1.Operation
+	76,  // 53: lockcluster.v1.TxnResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 54: lockcluster.v1.ImportRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	2,   // 55: lockcluster.v1.ImportRequest.locks:type_name -> lockcluster.v1.AcquireRequest
+	14,  // 56: lockcluster.v1.ImportRequest.command_locks:type_name -> lockcluster.v1.LockCommandRequest
+	22,  // 57: lockcluster.v1.ImportRequest.documents:type_name -> lockcluster.v1.PutDocumentRequest
+	76,  // 58: lockcluster.v1.ImportResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 59: lockcluster.v1.AcquireBatchRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	2,   // 60: lockcluster.v1.AcquireBatchRequest.locks:type_name -> lockcluster.v1.AcquireRequest
+	74,  // 61: lockcluster.v1.AcquireBatchRequest.timeout:type_name -> google.protobuf.Duration
+	74,  // 62: lockcluster.v1.AcquireBatchRequest.heartbeat:type_name -> google.protobuf.Duration
+	76,  // 63: lockcluster.v1.AcquireBatchResponse.result:type_name -> lockcluster.v1.Result
+	76,  // 64: lockcluster.v1.AwaitResponse.result:type_name -> lockcluster.v1.Result
+	39,  // 65: lockcluster.v1.AwaitResponse.ticket:type_name -> lockcluster.v1.Ticket
+	72,  // 66: lockcluster.v1.Ticket.owner:type_name -> lockcluster.v1.Owner
+	73,  // 67: lockcluster.v1.Ticket.priority:type_name -> lockcluster.v1.Priority
+	71,  // 68: lockcluster.v1.Ticket.keys:type_name -> lockcluster.v1.Key
+	75,  // 69: lockcluster.v1.Ticket.since:type_name -> google.protobuf.Timestamp
+	70,  // 70: lockcluster.v1.CancelWaitRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	72,  // 71: lockcluster.v1.CancelWaitRequest.owner:type_name -> lockcluster.v1.Owner
+	76,  // 72: lockcluster.v1.CancelWaitResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 73: lockcluster.v1.ExtendRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	77,  // 74: lockcluster.v1.ExtendRequest.guard:type_name -> lockcluster.v1.Guard
+	74,  // 75: lockcluster.v1.ExtendRequest.ttl:type_name -> google.protobuf.Duration
+	76,  // 76: lockcluster.v1.ExtendResponse.result:type_name -> lockcluster.v1.Result
+	46,  // 77: lockcluster.v1.QueuesResponse.queues:type_name -> lockcluster.v1.Queue
+	80,  // 78: lockcluster.v1.QueuesResponse.read:type_name -> lockcluster.v1.ReadInfo
+	79,  // 79: lockcluster.v1.Queue.holder:type_name -> lockcluster.v1.Lock
+	39,  // 80: lockcluster.v1.Queue.tickets:type_name -> lockcluster.v1.Ticket
+	70,  // 81: lockcluster.v1.OpenSessionRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	74,  // 82: lockcluster.v1.OpenSessionRequest.ttl:type_name -> google.protobuf.Duration
+	74,  // 83: lockcluster.v1.OpenSessionRequest.lock_delay:type_name -> google.protobuf.Duration
+	76,  // 84: lockcluster.v1.OpenSessionResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 85: lockcluster.v1.KeepAliveRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	76,  // 86: lockcluster.v1.KeepAliveResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 87: lockcluster.v1.CloseSessionRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	76,  // 88: lockcluster.v1.CloseSessionResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 89: lockcluster.v1.ForceReleaseRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	78,  // 90: lockcluster.v1.ForceReleaseRequest.token:type_name -> lockcluster.v1.Token
+	76,  // 91: lockcluster.v1.ForceReleaseResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 92: lockcluster.v1.SetMaintenanceRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	64,  // 93: lockcluster.v1.SetMaintenanceRequest.maintenance:type_name -> lockcluster.v1.Maintenance
+	64,  // 94: lockcluster.v1.SetMaintenanceRequest.freeze:type_name -> lockcluster.v1.Maintenance
+	76,  // 95: lockcluster.v1.SetMaintenanceResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 96: lockcluster.v1.PutUserRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	1,   // 97: lockcluster.v1.PutUserRequest.condition:type_name -> lockcluster.v1.PutCondition
+	0,   // 98: lockcluster.v1.PutUserRequest.role:type_name -> lockcluster.v1.Role
+	76,  // 99: lockcluster.v1.PutUserResponse.result:type_name -> lockcluster.v1.Result
+	70,  // 100: lockcluster.v1.RemoveUserRequest.meta:type_name -> lockcluster.v1.RequestMeta
+	76,  // 101: lockcluster.v1.RemoveUserResponse.result:type_name -> lockcluster.v1.Result
+	63,  // 102: lockcluster.v1.UsersResponse.users:type_name -> lockcluster.v1.User
+	80,  // 103: lockcluster.v1.UsersResponse.read:type_name -> lockcluster.v1.ReadInfo
+	0,   // 104: lockcluster.v1.User.role:type_name -> lockcluster.v1.Role
+	75,  // 105: lockcluster.v1.User.added_at:type_name -> google.protobuf.Timestamp
+	75,  // 106: lockcluster.v1.User.rotated_at:type_name -> google.protobuf.Timestamp
+	75,  // 107: lockcluster.v1.Maintenance.since:type_name -> google.protobuf.Timestamp
+	64,  // 108: lockcluster.v1.MaintenancesResponse.maintenances:type_name -> lockcluster.v1.Maintenance
+	69,  // 109: lockcluster.v1.EventsResponse.events:type_name -> lockcluster.v1.Event
+	75,  // 110: lockcluster.v1.Event.time:type_name -> google.protobuf.Timestamp
+	72,  // 111: lockcluster.v1.Event.owner:type_name -> lockcluster.v1.Owner
+	78,  // 112: lockcluster.v1.Event.token:type_name -> lockcluster.v1.Token
+	2,   // 113: lockcluster.v1.LockService.Acquire:input_type -> lockcluster.v1.AcquireRequest
+	4,   // 114: lockcluster.v1.LockService.Release:input_type -> lockcluster.v1.ReleaseRequest
+	6,   // 115: lockcluster.v1.LockService.ReleaseIfOwnedByPull:input_type -> lockcluster.v1.ReleaseIfOwnedByPullRequest
+	8,   // 116: lockcluster.v1.LockService.ReleaseByPull:input_type -> lockcluster.v1.ReleaseByPullRequest
+	10,  // 117: lockcluster.v1.LockService.Get:input_type -> lockcluster.v1.GetRequest
+	12,  // 118: lockcluster.v1.LockService.List:input_type -> lockcluster.v1.ListRequest
+	14,  // 119: lockcluster.v1.LockService.LockCommand:input_type -> lockcluster.v1.LockCommandRequest
+	16,  // 120: lockcluster.v1.LockService.UnlockCommand:input_type -> lockcluster.v1.UnlockCommandRequest
+	18,  // 121: lockcluster.v1.LockService.CheckCommand:input_type -> lockcluster.v1.CheckCommandRequest
+	20,  // 122: lockcluster.v1.LockService.GetDocument:input_type -> lockcluster.v1.GetDocumentRequest
+	22,  // 123: lockcluster.v1.LockService.PutDocument:input_type -> lockcluster.v1.PutDocumentRequest
+	24,  // 124: lockcluster.v1.LockService.DeleteDocument:input_type -> lockcluster.v1.DeleteDocumentRequest
+	26,  // 125: lockcluster.v1.LockService.SetTTL:input_type -> lockcluster.v1.SetTTLRequest
+	31,  // 126: lockcluster.v1.LockService.Txn:input_type -> lockcluster.v1.TxnRequest
+	33,  // 127: lockcluster.v1.LockService.Import:input_type -> lockcluster.v1.ImportRequest
+	35,  // 128: lockcluster.v1.LockService.AcquireBatch:input_type -> lockcluster.v1.AcquireBatchRequest
+	37,  // 129: lockcluster.v1.LockService.Await:input_type -> lockcluster.v1.AwaitRequest
+	40,  // 130: lockcluster.v1.LockService.CancelWait:input_type -> lockcluster.v1.CancelWaitRequest
+	42,  // 131: lockcluster.v1.LockService.Extend:input_type -> lockcluster.v1.ExtendRequest
+	44,  // 132: lockcluster.v1.LockService.Queues:input_type -> lockcluster.v1.QueuesRequest
+	47,  // 133: lockcluster.v1.LockService.OpenSession:input_type -> lockcluster.v1.OpenSessionRequest
+	49,  // 134: lockcluster.v1.LockService.KeepAlive:input_type -> lockcluster.v1.KeepAliveRequest
+	51,  // 135: lockcluster.v1.LockService.CloseSession:input_type -> lockcluster.v1.CloseSessionRequest
+	53,  // 136: lockcluster.v1.LockService.ForceRelease:input_type -> lockcluster.v1.ForceReleaseRequest
+	55,  // 137: lockcluster.v1.LockService.SetMaintenance:input_type -> lockcluster.v1.SetMaintenanceRequest
+	65,  // 138: lockcluster.v1.LockService.Maintenances:input_type -> lockcluster.v1.MaintenancesRequest
+	57,  // 139: lockcluster.v1.LockService.PutUser:input_type -> lockcluster.v1.PutUserRequest
+	59,  // 140: lockcluster.v1.LockService.RemoveUser:input_type -> lockcluster.v1.RemoveUserRequest
+	61,  // 141: lockcluster.v1.LockService.Users:input_type -> lockcluster.v1.UsersRequest
+	67,  // 142: lockcluster.v1.LockService.Events:input_type -> lockcluster.v1.EventsRequest
+	84,  // 143: lockcluster.v1.LockService.Session:input_type -> lockcluster.v1.SessionRequest
+	3,   // 144: lockcluster.v1.LockService.Acquire:output_type -> lockcluster.v1.AcquireResponse
+	5,   // 145: lockcluster.v1.LockService.Release:output_type -> lockcluster.v1.ReleaseResponse
+	7,   // 146: lockcluster.v1.LockService.ReleaseIfOwnedByPull:output_type -> lockcluster.v1.ReleaseIfOwnedByPullResponse
+	9,   // 147: lockcluster.v1.LockService.ReleaseByPull:output_type -> lockcluster.v1.ReleaseByPullResponse
+	11,  // 148: lockcluster.v1.LockService.Get:output_type -> lockcluster.v1.GetResponse
+	13,  // 149: lockcluster.v1.LockService.List:output_type -> lockcluster.v1.ListResponse
+	15,  // 150: lockcluster.v1.LockService.LockCommand:output_type -> lockcluster.v1.LockCommandResponse
+	17,  // 151: lockcluster.v1.LockService.UnlockCommand:output_type -> lockcluster.v1.UnlockCommandResponse
+	19,  // 152: lockcluster.v1.LockService.CheckCommand:output_type -> lockcluster.v1.CheckCommandResponse
+	21,  // 153: lockcluster.v1.LockService.GetDocument:output_type -> lockcluster.v1.GetDocumentResponse
+	23,  // 154: lockcluster.v1.LockService.PutDocument:output_type -> lockcluster.v1.PutDocumentResponse
+	25,  // 155: lockcluster.v1.LockService.DeleteDocument:output_type -> lockcluster.v1.DeleteDocumentResponse
+	27,  // 156: lockcluster.v1.LockService.SetTTL:output_type -> lockcluster.v1.SetTTLResponse
+	32,  // 157: lockcluster.v1.LockService.Txn:output_type -> lockcluster.v1.TxnResponse
+	34,  // 158: lockcluster.v1.LockService.Import:output_type -> lockcluster.v1.ImportResponse
+	36,  // 159: lockcluster.v1.LockService.AcquireBatch:output_type -> lockcluster.v1.AcquireBatchResponse
+	38,  // 160: lockcluster.v1.LockService.Await:output_type -> lockcluster.v1.AwaitResponse
+	41,  // 161: lockcluster.v1.LockService.CancelWait:output_type -> lockcluster.v1.CancelWaitResponse
+	43,  // 162: lockcluster.v1.LockService.Extend:output_type -> lockcluster.v1.ExtendResponse
+	45,  // 163: lockcluster.v1.LockService.Queues:output_type -> lockcluster.v1.QueuesResponse
+	48,  // 164: lockcluster.v1.LockService.OpenSession:output_type -> lockcluster.v1.OpenSessionResponse
+	50,  // 165: lockcluster.v1.LockService.KeepAlive:output_type -> lockcluster.v1.KeepAliveResponse
+	52,  // 166: lockcluster.v1.LockService.CloseSession:output_type -> lockcluster.v1.CloseSessionResponse
+	54,  // 167: lockcluster.v1.LockService.ForceRelease:output_type -> lockcluster.v1.ForceReleaseResponse
+	56,  // 168: lockcluster.v1.LockService.SetMaintenance:output_type -> lockcluster.v1.SetMaintenanceResponse
+	66,  // 169: lockcluster.v1.LockService.Maintenances:output_type -> lockcluster.v1.MaintenancesResponse
+	58,  // 170: lockcluster.v1.LockService.PutUser:output_type -> lockcluster.v1.PutUserResponse
+	60,  // 171: lockcluster.v1.LockService.RemoveUser:output_type -> lockcluster.v1.RemoveUserResponse
+	62,  // 172: lockcluster.v1.LockService.Users:output_type -> lockcluster.v1.UsersResponse
+	68,  // 173: lockcluster.v1.LockService.Events:output_type -> lockcluster.v1.EventsResponse
+	85,  // 174: lockcluster.v1.LockService.Session:output_type -> lockcluster.v1.SessionResponse
+	144, // [144:175] is the sub-list for method output_type
+	113, // [113:144] is the sub-list for method input_type
+	113, // [113:113] is the sub-list for extension type_name
+	113, // [113:113] is the sub-list for extension extendee
+	0,   // [0:113] is the sub-list for field type_name
 }
 
 func init() { file_rpc_lockcluster_v1_lock_proto_init() }

@@ -589,7 +589,7 @@ type Lock struct {
 	// Leased locks; unset for a lock that does not expire.
 	Ttl *durationpb.Duration `protobuf:"bytes,11,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Leased locks: when the lease would run out as far as the wall clock tells,
-	// for display. A new leader counts the TTL anew.
+	// for display. Time without a leader does not count.
 	ExpiresAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
 	// Leased locks: counts renewals.
 	LeaseEpoch uint64 `protobuf:"varint,13,opt,name=lease_epoch,json=leaseEpoch,proto3" json:"lease_epoch,omitempty"`
@@ -1131,7 +1131,10 @@ type Result struct {
 	// One for each request of a Txn, record of an Import, or lock of an AcquireBatch.
 	Results []*Result `protobuf:"bytes,9,rep,name=results,proto3" json:"results,omitempty"`
 	// The number of the waiting request.
-	Ticket        uint64 `protobuf:"varint,10,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	Ticket uint64 `protobuf:"varint,10,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	// If set, a stable name for the reason; text is rendered from it and args.
+	Code          string   `protobuf:"bytes,11,opt,name=code,proto3" json:"code,omitempty"`
+	Args          []string `protobuf:"bytes,12,rep,name=args,proto3" json:"args,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1234,6 +1237,20 @@ func (x *Result) GetTicket() uint64 {
 		return x.Ticket
 	}
 	return 0
+}
+
+func (x *Result) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *Result) GetArgs() []string {
+	if x != nil {
+		return x.Args
+	}
+	return nil
 }
 
 // ReadInfo says what a read has seen.
@@ -1362,7 +1379,7 @@ const file_rpc_lockcluster_v1_types_proto_rawDesc = "" +
 	"\tclient_id\x18\x01 \x01(\tR\bclientId\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x1f\n" +
 	"\vacked_below\x18\x03 \x01(\x04R\n" +
-	"ackedBelow\"\xa5\x03\n" +
+	"ackedBelow\"\xcd\x03\n" +
 	"\x06Result\x12.\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x16.lockcluster.v1.StatusR\x06status\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12(\n" +
@@ -1374,7 +1391,9 @@ const file_rpc_lockcluster_v1_types_proto_rawDesc = "" +
 	"\x04text\x18\b \x01(\tR\x04text\x120\n" +
 	"\aresults\x18\t \x03(\v2\x16.lockcluster.v1.ResultR\aresults\x12\x16\n" +
 	"\x06ticket\x18\n" +
-	" \x01(\x04R\x06ticket\"M\n" +
+	" \x01(\x04R\x06ticket\x12\x12\n" +
+	"\x04code\x18\v \x01(\tR\x04code\x12\x12\n" +
+	"\x04args\x18\f \x03(\tR\x04args\"M\n" +
 	"\bReadInfo\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12+\n" +
 	"\x03age\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03age*\xaf\x04\n" +
