@@ -22,6 +22,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/auth"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 	"github.com/lockcluster/lockcluster/rpc"
 	"github.com/lockcluster/lockcluster/rpc/client"
 )
@@ -489,6 +490,7 @@ func (a *target) stateOf(t *testing.T) string {
 
 // Nobody gets into a secured cluster who should not, by any port, and what is stored stays as it was.
 func TestAttacks(t *testing.T) {
+	testutil.Long(t)
 	a := newTarget(t)
 	attacks := append(a.onGRPC(t), a.onRaft()...)
 	attacks = append(attacks, a.onNodeCalls()...)
@@ -529,6 +531,7 @@ func TestAttacks(t *testing.T) {
 // Connections that say nothing, as many as one machine may have, keep nobody out at any port.
 // LOCKCLUSTER_IDLE says how many there are at each.
 func TestIdleConnectionsKeepNobodyOut(t *testing.T) {
+	testutil.Long(t)
 	idle := times(t, "LOCKCLUSTER_IDLE", 500)
 	a := newTarget(t)
 	node := a.All[1]                                                           // that redisSays talks to

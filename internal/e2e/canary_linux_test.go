@@ -17,12 +17,14 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/auth"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 	"github.com/lockcluster/lockcluster/rpc/client"
 )
 
 // Neither a token nor the cluster key is in anything that the nodes write, show or say: not where they are right, and
 // not where they are refused.
 func TestSecretsStayWhereTheyBelong(t *testing.T) {
+	testutil.Long(t)
 	s, setup := prepareSecured(t, "--log-level", "debug")
 	s.Nodes = setup.Start(t)
 	right, wrong := s.addUser(t, "canary", "--role", "operator"), auth.NewToken()

@@ -82,6 +82,7 @@ func (c *company) renew(t *testing.T, certFile, keyFile string) *big.Int {
 // The certificates of a company's own authority are exchanged under load, and no request fails.
 // LOCKCLUSTER_EXCHANGES says how often.
 func TestExchangeOfCertificatesUnderLoad(t *testing.T) {
+	testutil.Long(t)
 	authority, dir := newCompany(t), t.TempDir()
 	files := func(id string) (cert, key string) {
 		return filepath.Join(dir, id+".crt"), filepath.Join(dir, id+".pem")

@@ -9,10 +9,13 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // A cut stops what one sends to the other, and nothing that goes back.
 func TestCutsAreOneWay(t *testing.T) {
+	testutil.Long(t)
 	n, err := startNetwork(t, "n1", "n2")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "NOT RUN: cuts of the network:", err)

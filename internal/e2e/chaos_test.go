@@ -69,6 +69,7 @@ const requestsPerCluster = 20_000
 // together; without it one fault happens in each of two modes, others in each run.
 // LOCKCLUSTER_CHAOS_MODE and LOCKCLUSTER_CHAOS_FAULT choose one of each by name.
 func TestChaos(t *testing.T) {
+	testutil.Long(t)
 	rnd := testutil.Rand(t)
 	total, modes := times(t, "LOCKCLUSTER_CHAOS_REQUESTS", 0), slices.Clone(chaosModes)
 	if only := os.Getenv("LOCKCLUSTER_CHAOS_MODE"); only != "" {

@@ -70,6 +70,7 @@ const leaseTTL = 2 * time.Second
 // next one renews it: no lease ends before its time, and each ends soon after. LOCKCLUSTER_CLOCK_STEPS says how often;
 // without it the test is skipped, for it compiles the whole standard library.
 func TestClocksAndStoppedLeaders(t *testing.T) {
+	testutil.Long(t)
 	if os.Getenv("LOCKCLUSTER_CLOCK_STEPS") == "" {
 		t.Skip("set LOCKCLUSTER_CLOCK_STEPS to say how many faults there are to be")
 	}
@@ -190,6 +191,7 @@ func (l *leased) contend(ctx context.Context, t *testing.T, nodes *Nodes, refusa
 // A client that cannot reach the cluster any more knows that its session's locks may be another's before
 // another one has them.
 func TestSessionIsLostInTime(t *testing.T) {
+	testutil.Long(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

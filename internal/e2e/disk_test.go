@@ -27,7 +27,7 @@ const (
 	diskSize     = 256 << 20 // of the volume of one node
 	documentSize = 10 << 10
 	documents    = 50
-	// dataDirMax is the size that docs/OPERATIONS.md gives for a data directory
+	// dataDirMax is the size that docs/operations/capacity.md gives for a data directory
 	// with little in it.
 	dataDirMax = 256 << 20
 )
@@ -35,6 +35,7 @@ const (
 // A data directory stays below its documented size while a few small documents
 // are overwritten as fast as the cluster takes them.
 func TestDataDirectorySize(t *testing.T) {
+	testutil.Long(t)
 	c := Start(t, 3)
 	w := startWriters(t, c)
 	largest := int64(0)
@@ -77,6 +78,7 @@ func sizeOf(t *testing.T, dir string) (size int64) {
 // space is back it stores documents again without a hand, and nothing that was
 // acknowledged is lost. LOCKCLUSTER_DISKS_FULL says how often.
 func TestDisksFull(t *testing.T) {
+	testutil.Long(t)
 	runs := times(t, "LOCKCLUSTER_DISKS_FULL", 1)
 	seed := uint64(testutil.Seed(t))
 	rnd := rand.New(rand.NewPCG(seed, 0))

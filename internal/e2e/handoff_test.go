@@ -47,6 +47,7 @@ type handOffs struct {
 // another has it. Meanwhile leaders are killed, workers die while they wait or hold, and others give up.
 // LOCKCLUSTER_HANDOFFS says how many hand-offs.
 func TestKillDuringHandOffs(t *testing.T) {
+	testutil.Long(t)
 	want := int64(times(t, "LOCKCLUSTER_HANDOFFS", 200))
 	seed := uint64(testutil.Seed(t))
 	rnd := rand.New(rand.NewPCG(seed, 0))

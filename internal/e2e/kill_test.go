@@ -106,6 +106,7 @@ func TestKillAll(t *testing.T) {
 // A planned transfer of leadership loses nothing and is hardly felt.
 // LOCKCLUSTER_TRANSFERS says how many.
 func TestTransferLeader(t *testing.T) {
+	testutil.Long(t)
 	transfers := times(t, "LOCKCLUSTER_TRANSFERS", 3)
 	seed := uint64(testutil.Seed(t))
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -172,6 +173,7 @@ func reportGaps(t *testing.T, what string, load *Load, c *Nodes, at []time.Durat
 // The answer to a DEL is lost, and so is the node that carried it out. The client sends the DEL again
 // when the node is back, and it leaves alone what somebody at the same address has locked since.
 func TestDelRepeatedAfterKill(t *testing.T) {
+	testutil.Long(t)
 	for _, way := range []struct {
 		kind      string // of the legacy system that decides
 		elsewhere bool   // the DEL is sent again to another node

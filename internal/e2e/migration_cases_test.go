@@ -14,6 +14,7 @@ import (
 // While no majority of the cluster answers, nobody is told that the legacy system has given him a lock: another
 // leader may go on without that system. When the majority is back, who asks again gets it, and both systems are equal.
 func TestShadowWithoutAMajority(t *testing.T) {
+	testutil.Long(t)
 	onBoth(t, func(t *testing.T, kind string) {
 		r := startLegacyCluster(t, kind, "")
 		r.mode(t, "shadow")

@@ -62,6 +62,7 @@ func crashCases(rnd *rand.Rand) []crashCase {
 // LOCKCLUSTER_STEP_VICTIM leaves only the cases with that victim,
 // LOCKCLUSTER_STEP_CLIENTS sets the number of clients.
 func TestCrashAtEveryStep(t *testing.T) {
+	testutil.Long(t)
 	const some = 4
 	onBoth(t, func(t *testing.T, kind string) {
 		rnd := testutil.Rand(t)

@@ -26,6 +26,7 @@ const fencedText = "the legacy system refused a write"
 // backendtest proves at the level of a store that no write below a raised fence
 // is done.)
 func TestDeposedLeaderIsRefused(t *testing.T) {
+	testutil.Long(t)
 	rounds := times(t, "LOCKCLUSTER_DEPOSED", 2)
 	onBoth(t, func(t *testing.T, kind string) {
 		rnd := testutil.Rand(t)

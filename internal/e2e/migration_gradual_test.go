@@ -46,6 +46,7 @@ func (r *legacyCluster) systems(t testing.TB) map[string]string {
 // clients are busy: nothing is held twice, both stores agree, and the system of
 // a held lock stays until it is released.
 func TestGradualPercentages(t *testing.T) {
+	testutil.Long(t)
 	held := times(t, "LOCKCLUSTER_GRADUAL_LOCKS", 60)
 	onBoth(t, func(t *testing.T, kind string) {
 		seed := uint64(testutil.Seed(t))
@@ -116,6 +117,7 @@ func TestGradualPercentages(t *testing.T) {
 // A canary rule by user group, and users of two groups who race for one key:
 // never two holders, in whichever system the winner's lock is.
 func TestGradualCanaryRace(t *testing.T) {
+	testutil.Long(t)
 	keys := times(t, "LOCKCLUSTER_GRADUAL_RACES", 40)
 	onBoth(t, func(t *testing.T, kind string) {
 		seed := uint64(testutil.Seed(t))
@@ -189,6 +191,7 @@ func (a *atlantis) takeAs(ctx context.Context, path string, teams []string) bool
 
 // At 50 %, two pull requests for one project are sent to the same system.
 func TestTwoPullsOneProjectInModeGradual(t *testing.T) {
+	testutil.Long(t)
 	const keys = 24
 	onBoth(t, func(t *testing.T, kind string) {
 		seed := uint64(testutil.Seed(t))

@@ -32,6 +32,7 @@ const (
 // rollback, with one count, one event and every lock carried over; one failed
 // operation of one brings none.
 func TestAutomaticRollback(t *testing.T) {
+	testutil.Long(t)
 	onBoth(t, func(t *testing.T, kind string) {
 		r := startLegacyCluster(t, kind, "")
 		r.set(t, map[string]string{

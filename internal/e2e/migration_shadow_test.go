@@ -25,6 +25,7 @@ func isBroken(key string) bool { return crc32.ChecksumIEEE([]byte(key))%2 == 0 }
 // Shadow mode with an enhanced system that is broken on purpose: every wrong
 // answer is recorded, no client sees one, and the switch is refused.
 func TestShadowSeesWrongAnswers(t *testing.T) {
+	testutil.Long(t)
 	onBoth(t, func(t *testing.T, kind string) {
 		seed := uint64(testutil.Seed(t))
 		r := startLegacyCluster(t, kind, brokenTags)
@@ -151,6 +152,7 @@ func (r *legacyCluster) refusesSwitch(t *testing.T) {
 // Shadowing a system that works finds no difference, whatever clients do, and
 // the switch is let through.
 func TestShadowOfSoundSystem(t *testing.T) {
+	testutil.Long(t)
 	onBoth(t, func(t *testing.T, kind string) {
 		seed := uint64(testutil.Seed(t))
 		r := startLegacyCluster(t, kind, "")

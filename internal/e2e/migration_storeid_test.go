@@ -15,6 +15,7 @@ import (
 // A Redis that somebody empties is refused at every server with a text that says
 // what to do, and doing that brings the locks back.
 func TestEmptiedRedis(t *testing.T) {
+	testutil.Long(t)
 	r := startLegacyCluster(t, kindRedis, "")
 	r.mode(t, "blue-green")
 	key := lockcluster.Key{Namespace: lockcluster.DefaultNamespace, Repo: "acme/app", Path: ".", Workspace: "default"}

@@ -32,6 +32,7 @@ func onBoth(t *testing.T, test func(t *testing.T, kind string)) {
 // locks are held meanwhile, LOCKCLUSTER_SWITCH_AUDIT after how many switches the
 // stores are read.
 func TestSwitchUnderLoad(t *testing.T) {
+	testutil.Long(t)
 	switches, locks := times(t, "LOCKCLUSTER_SWITCHES", 6), times(t, "LOCKCLUSTER_SWITCH_LOCKS", 200)
 	auditEvery := times(t, "LOCKCLUSTER_SWITCH_AUDIT", 1)
 	onBoth(t, func(t *testing.T, kind string) {

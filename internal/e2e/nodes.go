@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -76,14 +77,12 @@ func build(arg string) (string, error) {
 		binaries.built = map[string]string{}
 	}
 	bin := filepath.Join(binaries.dir, strconv.Itoa(len(binaries.built)), "lockcluster")
-	build := exec.Command("go", "build", "-o", bin)
+	var flags []string
 	if arg != "" {
-		build.Args = append(build.Args, arg)
+		flags = []string{arg}
 	}
-	build.Args = append(build.Args, "./cmd/lockcluster")
-	build.Dir = binaries.root
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build lockcluster: %w\n%s", err, out)
+	if err := testutil.BuildCommand(binaries.root, bin, flags...); err != nil {
+		return "", err
 	}
 	binaries.built[arg] = bin
 	return bin, nil
@@ -142,6 +141,8 @@ type Setup struct {
 	Env   []string                 // more environment for each node
 	CLI   []string                 // more environment for the command line
 	TLS   *tls.Config              // of the load's clients; nil: the nodes do not encrypt
+	// Server is the program that the nodes start with, such as an earlier release; empty: the one that is built.
+	Server string
 	// Place says where a node runs: the address it listens on, and the command
 	// that starts its process there; nil: on this machine's loopback.
 	Place func(id string) (host string, enter []string)
@@ -163,7 +164,7 @@ func (s Setup) Start(t testing.TB) *Nodes {
 		addr := func(k int) string { return fmt.Sprintf("%s:%d", host, ports[4*i+k]) }
 		node := &Node{
 			ID: id, Raft: addr(0), GRPC: addr(1), HTTP: addr(2), RESP: addr(3),
-			dir: filepath.Join(dir, id), log: filepath.Join(dir, id+".log"), command: append(enter, c.bin), env: s.Env,
+			dir: filepath.Join(dir, id), log: filepath.Join(dir, id+".log"), command: append(enter, cmp.Or(s.Server, c.bin)), env: s.Env,
 		}
 		c.All = append(c.All, node)
 		initial = append(initial, id+"="+node.Raft)
@@ -321,7 +322,7 @@ func (n *Node) Start(t testing.TB) {
 	argv := slices.Concat(n.command, n.args)
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(testutil.Environ(), n.env...), out, out
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = testutil.DieWithParent()
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -365,4 +366,11 @@ func (n *Node) Kill() {
 	if end != nil {
 		<-end
 	}
+}
+
+// Stop ends the process with SIGTERM and waits until it is gone.
+func (n *Node) Stop(t testing.TB) {
+	t.Helper()
+	n.Signal(syscall.SIGTERM)
+	testutil.WaitFor(t, time.Minute, n.ended)
 }

@@ -13,6 +13,7 @@ import (
 // has lost the answer. Another node then deletes the next lock only right after it was read,
 // through whichever node.
 func TestDelAfterSilentDelAtAnotherNode(t *testing.T) {
+	testutil.Long(t)
 	c, ctx := Setup{Nodes: 3}.Start(t), t.Context()
 	dial := func(node int) *redis.Client {
 		client := redis.NewClient(&redis.Options{Addr: c.All[node].RESP, PoolSize: 1})

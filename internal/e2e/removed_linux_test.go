@@ -35,6 +35,7 @@ func stopped(pid int) error {
 
 // A user who was removed changes and reads nothing more, also through a node that has not heard of it yet.
 func TestRemovedUserIsServedByNoNode(t *testing.T) {
+	testutil.Long(t)
 	s, setup := prepareSecured(t)
 	s.Nodes = setup.Start(t)
 	certs, err := auth.Open(auth.Options{KeyFile: s.keyFile("admin")})

@@ -209,6 +209,7 @@ func (s *securedNodes) setKeys(t *testing.T, keys ...auth.Key) {
 // The cluster key and a user's token are exchanged under load, and no request fails.
 // LOCKCLUSTER_EXCHANGES says how often.
 func TestExchangeOfSecretsUnderLoad(t *testing.T) {
+	testutil.Long(t)
 	s, setup := prepareSecured(t)
 	s.Nodes = setup.Start(t)
 	token := s.addUser(t, "load", "--role", "client")
@@ -244,6 +245,7 @@ func TestExchangeOfSecretsUnderLoad(t *testing.T) {
 
 // A cluster without a key learns to encrypt and to know its users, node by node, while clients work on.
 func TestInsecureClusterBecomesSecure(t *testing.T) {
+	testutil.Long(t)
 	s, setup := prepareSecured(t)
 	args, withKey := setup.Args, setup.CLI
 	setup.Args, setup.CLI = nil, nil
@@ -336,6 +338,7 @@ func TestInsecureClusterBecomesSecure(t *testing.T) {
 // The audit log of each node has what clients were told, each request once and none that nobody has sent, though
 // leaders are killed. LOCKCLUSTER_AUDITED says how many requests.
 func TestAuditAgreesWithClients(t *testing.T) {
+	testutil.Long(t)
 	requests := times(t, "LOCKCLUSTER_AUDITED", 3000)
 	seed := uint64(testutil.Seed(t))
 	rnd := rand.New(rand.NewPCG(seed, 0))

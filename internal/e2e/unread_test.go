@@ -31,6 +31,7 @@ const (
 // Redis clients that ask for a large document and do not read it cost a node
 // little memory; other clients are served meanwhile, and those are disconnected.
 func TestUnreadRedisAnswers(t *testing.T) {
+	testutil.Long(t)
 	n := startWithDocument(t)
 	before := residentBytes(t, n)
 	for range unreadConns {
@@ -50,6 +51,7 @@ func TestUnreadRedisAnswers(t *testing.T) {
 // The same over gRPC, where a client may also read the connection and leave the
 // answers alone, by HTTP/2's flow control.
 func TestUnreadGRPCAnswers(t *testing.T) {
+	testutil.Long(t)
 	t.Setenv("GOMEMLIMIT", "1GiB") // of which 128 MiB are for clients
 	n := startWithDocument(t)
 	before := residentBytes(t, n)

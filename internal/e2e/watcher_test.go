@@ -17,6 +17,7 @@ import (
 // and in order, or is told that old ones are gone. LOCKCLUSTER_EVENTS says how many events there are; it
 // goes to another node about once in a thousand.
 func TestWatcherGoesFromNodeToNode(t *testing.T) {
+	testutil.Long(t)
 	events, rnd := times(t, "LOCKCLUSTER_EVENTS", 20_000), testutil.Rand(t)
 	c := Start(t, 3)
 	c.SwitchOn(t, lockcluster.FeatureEvents)

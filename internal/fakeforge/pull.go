@@ -1,0 +1,148 @@
+package fakeforge
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Pull is a pull request.
+type Pull struct {
+	Repo   *Repo
+	Number int
+
+	head, previous string   // commits
+	changed        []string // paths
+	comments       []Comment
+	closed, merged bool
+}
+
+// Comment is a comment on a pull request.
+type Comment struct {
+	ID     int
+	Author string
+	Body   string
+}
+
+// Open opens a pull request that changes files. Pull requests are numbered from 1.
+func (r *Repo) Open(files Files) (*Pull, Event, error) {
+	r.forge.mu.Lock()
+	defer r.forge.mu.Unlock()
+	p := &Pull{Repo: r, Number: len(r.pulls) + 1}
+	if err := p.push(baseBranch, files); err != nil {
+		return nil, Event{}, err
+	}
+	r.pulls = append(r.pulls, p)
+	return p, p.event("opened"), nil
+}
+
+// Push adds a commit to the pull request.
+func (p *Pull) Push(files Files) (Event, error) {
+	defer p.lock()()
+	if err := p.push(p.head, files); err != nil {
+		return Event{}, err
+	}
+	return p.event("synchronize"), nil
+}
+
+func (p *Pull) push(parent string, files Files) error {
+	if _, err := p.Repo.git("checkout", "--force", "-B", p.branch(), parent); err != nil {
+		return err
+	}
+	head, err := p.Repo.commit(files)
+	if err != nil {
+		return err
+	}
+	p.previous, p.head = p.head, head
+	for path := range files {
+		p.changed = append(p.changed, path)
+	}
+	slices.Sort(p.changed)
+	p.changed = slices.Compact(p.changed)
+	_, err = p.Repo.git("update-ref", fmt.Sprintf("refs/pull/%d/head", p.Number), head)
+	return err
+}
+
+// Comment adds a comment by [Author].
+func (p *Pull) Comment(body string) Event {
+	defer p.lock()()
+	comment := p.addComment(Author, body)
+	if p.Repo.forge.gitlab {
+		return p.noteEvent(comment)
+	}
+	return newEvent("issue_comment", object{
+		"action":     "created",
+		"issue":      object{"number": p.Number, "pull_request": object{"html_url": p.url()}},
+		"comment":    comment.json(),
+		"repository": p.Repo.json(),
+		"sender":     user(Author),
+	})
+}
+
+func (p *Pull) addComment(author, body string) Comment {
+	p.Repo.forge.comments++
+	comment := Comment{ID: p.Repo.forge.comments, Author: author, Body: body}
+	p.comments = append(p.comments, comment)
+	return comment
+}
+
+// Close closes the pull request without merging it.
+func (p *Pull) Close() Event {
+	defer p.lock()()
+	p.closed = true
+	return p.event("closed")
+}
+
+// Merge merges the pull request into the base branch. Its side wins a conflict.
+func (p *Pull) Merge() (Event, error) {
+	defer p.lock()()
+	return p.merge()
+}
+
+func (p *Pull) merge() (Event, error) {
+	if p.closed {
+		return Event{}, fmt.Errorf("merge pull request %d: it is closed", p.Number)
+	}
+	if _, err := p.Repo.git("checkout", "--force", baseBranch); err != nil {
+		return Event{}, err
+	}
+	if _, err := p.Repo.git("merge", "--no-ff", "--no-edit", "--strategy-option=theirs", p.head); err != nil {
+		return Event{}, err
+	}
+	p.closed, p.merged = true, true
+	return p.event("closed"), nil
+}
+
+// Merged reports whether the pull request was merged.
+func (p *Pull) Merged() bool {
+	defer p.lock()()
+	return p.merged
+}
+
+// Comments returns all comments, oldest first.
+func (p *Pull) Comments() []Comment {
+	defer p.lock()()
+	return slices.Clone(p.comments)
+}
+
+func (p *Pull) lock() (unlock func()) {
+	p.Repo.forge.mu.Lock()
+	return p.Repo.forge.mu.Unlock
+}
+
+func (p *Pull) branch() string { return fmt.Sprintf("change-%d", p.Number) }
+
+func (p *Pull) url() string {
+	if p.Repo.forge.gitlab {
+		return fmt.Sprintf("https://%s/%s/-/merge_requests/%d", p.Repo.forge.Host, p.Repo.Name, p.Number)
+	}
+	return fmt.Sprintf("https://%s/%s/pull/%d", p.Repo.forge.Host, p.Repo.Name, p.Number)
+}
+
+func (p *Pull) event(action string) Event {
+	if p.Repo.forge.gitlab {
+		return p.mergeRequestEvent(action)
+	}
+	return newEvent("pull_request", object{
+		"action": action, "number": p.Number, "pull_request": p.json(), "repository": p.Repo.json(), "sender": user(Author),
+	})
+}
