@@ -1,0 +1,298 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/rpc/client"
+)
+
+// orderPoll is the interval at which an order's effect is checked.
+const orderPoll = 100 * time.Millisecond
+
+// Admin inspects and directs the agents of a namespace. Its methods need the role client.
+type Admin struct{ store *ledger.Store }
+
+// NewAdmin returns an Admin that uses c.
+func NewAdmin(c *client.Client, namespace string) Admin {
+	return Admin{&ledger.Store{Client: c, Namespace: cmp.Or(namespace, lockcluster.DefaultNamespace)}}
+}
+
+// Replica is a running agent. The JSON names are those that "lockcluster replicas list" prints.
+type Replica struct {
+	Name            string    `json:"name"`
+	State           string    `json:"state"` // ready, drained or stopping
+	Pulls           int       `json:"pulls"`
+	Address         string    `json:"address"`
+	DataDir         string    `json:"data_dir"` // plans are carried only between equal paths
+	AtlantisVersion string    `json:"atlantis_version"`
+	Started         time.Time `json:"started"`
+}
+
+// Replicas returns the running replicas, sorted by name.
+func (a Admin) Replicas(ctx context.Context) ([]Replica, error) {
+	v, err := a.store.View(ctx)
+	replicas, load := []Replica{}, v.Load()
+	for _, name := range slices.Sorted(maps.Keys(v.Replicas)) {
+		r, state := v.Replicas[name], "ready"
+		if r.Stopping {
+			state = "stopping"
+		} else if v.Drained[name] {
+			state = "drained"
+		}
+		replicas = append(replicas, Replica{name, state, load[name], r.Address, r.Paths, r.Version, r.Started})
+	}
+	return replicas, err
+}
+
+// Drain makes a replica hand over its pull requests and take no more, also after a restart, and waits until it has none.
+func (a Admin) Drain(ctx context.Context, name string) error {
+	v, err := a.store.View(ctx)
+	if err != nil {
+		return err
+	}
+	if _, ok := v.Replicas[name]; !ok {
+		return noReplica(name)
+	}
+	if !slices.ContainsFunc(v.Available(), func(other string) bool { return other != name && !v.Drained[other] }) {
+		return fmt.Errorf("%w: no other replica can take the pull requests of %s: start one first", lockcluster.ErrRefused, name)
+	}
+	if err := a.store.SetDrained(ctx, name, true); err != nil {
+		return err
+	}
+	return a.await(ctx, name+" still has pull requests, and hands each over when its commands have finished", func(v *ledger.View) bool {
+		return !slices.ContainsFunc(slices.Collect(maps.Values(v.Owners)), func(o ledger.Owner) bool { return o.Name == name })
+	})
+}
+
+// Undrain lets a drained replica take pull requests again.
+func (a Admin) Undrain(ctx context.Context, name string) error {
+	v, err := a.store.View(ctx)
+	if _, ok := v.Replicas[name]; err != nil || !ok && !v.Drained[name] {
+		return cmp.Or(err, noReplica(name))
+	}
+	return a.store.SetDrained(ctx, name, false)
+}
+
+func noReplica(name string) error {
+	return fmt.Errorf("no replica %q is running: \"lockcluster replicas list\" shows those that are", name)
+}
+
+// await waits until the view satisfies done. pending describes the situation if ctx ends first.
+func (a Admin) await(ctx context.Context, pending string, done func(*ledger.View) bool) error {
+	for {
+		if v, err := a.store.View(ctx); err == nil && done(v) {
+			return nil
+		}
+		if !ledger.Sleep(ctx, orderPoll) {
+			return fmt.Errorf("the order is stored, but not completed yet: %s", pending)
+		}
+	}
+}
+
+// The states of a [Pull].
+const (
+	StateReady        = "ready"
+	StateBusy         = "busy"
+	StateNeedsPlan    = "needs-plan"
+	StateApplyUnknown = "apply-unknown"
+)
+
+// Pull is an open pull request. The JSON names are those that "lockcluster pulls list" prints.
+type Pull struct {
+	Repo   string `json:"repo"`
+	Pull   int    `json:"pull"`
+	Owner  string `json:"owner"` // empty while it has none
+	State  string `json:"state"`
+	Reason string `json:"reason"` // for the state
+	Host   string `json:"host"`
+	Inbox  int    `json:"inbox"` // events that wait for delivery
+	// PlanCopies is the number of other running replicas that have confirmed a copy of the current plans.
+	PlanCopies int    `json:"plan_copies"`
+	Priority   string `json:"priority"`
+	Waits      []Wait `json:"waits"`
+}
+
+// Wait is a pull request's place in the queue of a lock.
+type Wait struct {
+	Lock     string `json:"lock"`
+	Holder   string `json:"holder"`
+	Position int    `json:"position"` // from 1
+}
+
+// Pulls returns the pull requests that the agents know, sorted. The client must return exact values.
+func (a Admin) Pulls(ctx context.Context) ([]Pull, error) {
+	v, err := a.store.View(ctx)
+	if err != nil {
+		return nil, err
+	}
+	states, err := a.store.States(ctx)
+	if err != nil {
+		return nil, err
+	}
+	statuses, err := a.store.Statuses(ctx)
+	if err != nil {
+		return nil, err
+	}
+	waits, err := a.waits(ctx)
+	if err != nil {
+		return nil, err
+	}
+	pulls := []Pull{}
+	for _, id := range known(v) {
+		p, state := Pull{Repo: id.Repo, Pull: id.Number, Host: id.Host, Inbox: len(v.Inbox[id])}, states[id]
+		if owner, ok := v.OwnerOf(id); ok {
+			p.Owner = owner.Name
+		}
+		p.Priority, p.Waits = state.Priority().String(), append([]Wait{}, waits[id]...)
+		for _, r := range v.Replicas {
+			if r.Boot == state.Seal.Holder && r.Name != p.Owner {
+				p.PlanCopies++
+			}
+		}
+		p.State, p.Reason = describe(p, &state, state.Ownership == v.Owners[id].Revision, statuses[id])
+		pulls = append(pulls, p)
+	}
+	return pulls, nil
+}
+
+func (a Admin) waits(ctx context.Context) (map[ledger.PullID][]Wait, error) {
+	queues, err := a.store.Client.Queues(ctx, a.store.Namespace, "", lockcluster.QueueLengthMax)
+	waits := map[ledger.PullID][]Wait{}
+	for _, q := range queues {
+		holder := "nobody"
+		if q.Holder != nil {
+			holder = q.Holder.Owner.String()
+		}
+		for i, ticket := range q.Tickets {
+			id, _ := ledger.PullOf(ticket.Owner)
+			waits[id] = append(waits[id], Wait{q.Text, holder, i + 1})
+		}
+	}
+	return waits, err
+}
+
+func describe(p Pull, s *ledger.State, takenOver bool, status ledger.Status) (state, reason string) {
+	switch {
+	case s.ApplyUnknown || s.Applying() && (p.Owner == "" || !takenOver):
+		return StateApplyUnknown, "its replica failed during an apply: check the infrastructure, then plan or resume"
+	case p.Owner == "":
+		return StateBusy, "waiting for a replica"
+	case !takenOver:
+		return StateBusy, "taking over"
+	case len(s.Running) > 0:
+		return StateBusy, strings.TrimSuffix("running "+s.Running[0].Name+": "+s.Running[0].Why, ": ")
+	case p.Inbox > 0:
+		return StateBusy, "delivering events"
+	case len(s.Todo) > 0:
+		return StateNeedsPlan, "will be planned: " + s.Todo[0].Why
+	case len(p.Waits) > 0:
+		return StateNeedsPlan, fmt.Sprintf("queued for %s at position %d, behind %s", p.Waits[0].Lock, p.Waits[0].Position, p.Waits[0].Holder)
+	case s.NeedsPlan != "":
+		return StateNeedsPlan, s.NeedsPlan
+	case status.HasDiscarded():
+		return StateNeedsPlan, "a plan was discarded, or its lock was released"
+	}
+	return StateReady, ""
+}
+
+func known(v *ledger.View) []ledger.PullID {
+	ids := slices.AppendSeq(slices.Collect(maps.Keys(v.Owners)), maps.Keys(v.Inbox))
+	slices.SortFunc(ids, func(a, b ledger.PullID) int {
+		return cmp.Or(cmp.Compare(a.Repo, b.Repo), cmp.Compare(a.Number, b.Number), cmp.Compare(a.Host, b.Host))
+	})
+	return slices.Compact(ids)
+}
+
+// find returns the pull request named REPO#NUMBER or HOST/REPO#NUMBER.
+func (a Admin) find(ctx context.Context, name string) (ledger.PullID, *ledger.View, error) {
+	if _, number, _ := strings.Cut(name, "#"); number == "" || strings.Trim(number, "0123456789") != "" {
+		return ledger.PullID{}, nil, invalid("%s is no pull request: use REPO#NUMBER, for example acme/infra#14", strconv.Quote(name))
+	}
+	v, err := a.store.View(ctx)
+	if err != nil {
+		return ledger.PullID{}, nil, err
+	}
+	ids := slices.DeleteFunc(known(v), func(id ledger.PullID) bool { return id.String() != name && id.Host+"/"+id.String() != name })
+	switch len(ids) {
+	case 0:
+		return ledger.PullID{}, nil, fmt.Errorf("the agents know no pull request %q: \"lockcluster pulls list\" shows those they do", name)
+	case 1:
+		return ids[0], v, nil
+	}
+	return ledger.PullID{}, nil, invalid("%s exists on several hosts: name one, as in %s/%s", name, ids[0].Host, name)
+}
+
+// Move gives a pull request, named REPO#NUMBER, to a replica, and waits until that one owns it. With an empty
+// name it chooses the least loaded other replica. It returns the new owner.
+func (a Admin) Move(ctx context.Context, pull, to string) (string, error) {
+	id, v, err := a.find(ctx, pull)
+	if err != nil {
+		return "", err
+	}
+	if others, load := slices.DeleteFunc(v.Available(), func(name string) bool { return name == v.Owners[id].Name }), v.Load(); to == "" {
+		if len(others) == 0 {
+			return "", fmt.Errorf("%w: no other replica can take %s", lockcluster.ErrRefused, id)
+		}
+		to = slices.MinFunc(others, func(a, b string) int { return load[a] - load[b] })
+	}
+	if _, ok := v.Replicas[to]; !ok {
+		return "", noReplica(to)
+	} else if !slices.Contains(v.Available(), to) {
+		return "", fmt.Errorf("%w: replica %s is drained or stopping", lockcluster.ErrRefused, to)
+	}
+	if err := a.store.Order(ctx, id, ledger.OrderMove, to); err != nil {
+		return "", err
+	}
+	return to, a.await(ctx, id.String()+" moves when its commands have finished", func(v *ledger.View) bool {
+		owner, ok := v.OwnerOf(id)
+		return ok && owner.Name == to
+	})
+}
+
+// Resume lets a pull request, named REPO#NUMBER, be planned again after an apply with an unknown outcome.
+func (a Admin) Resume(ctx context.Context, pull string) error {
+	id, v, err := a.find(ctx, pull)
+	if err != nil {
+		return err
+	}
+	state, err := a.store.State(ctx, id)
+	if err != nil {
+		return err
+	}
+	_, owned := v.OwnerOf(id)
+	if interrupted := state.Applying() && (!owned || state.Ownership != v.Owners[id].Revision); !state.ApplyUnknown && !interrupted && state.NeedsPlan == "" {
+		return fmt.Errorf("%w: %s is not waiting for a person", lockcluster.ErrRefused, id)
+	}
+	return a.order(ctx, id, ledger.OrderResume, "")
+}
+
+// SetPriority sets the priority in the queues of a pull request, named REPO#NUMBER. With 0 its labels decide again.
+func (a Admin) SetPriority(ctx context.Context, pull string, priority lockcluster.Priority) error {
+	id, _, err := a.find(ctx, pull)
+	if err != nil {
+		return err
+	}
+	if priority == 0 {
+		return a.order(ctx, id, ledger.OrderPriority, "")
+	}
+	return a.order(ctx, id, ledger.OrderPriority, priority.String())
+}
+
+// order gives an order to a pull request's owner, and waits until it has taken it.
+func (a Admin) order(ctx context.Context, id ledger.PullID, order ledger.Order, argument string) error {
+	if err := a.store.Order(ctx, id, order, argument); err != nil {
+		return err
+	}
+	return a.await(ctx, "no replica has taken it", func(v *ledger.View) bool {
+		return !slices.ContainsFunc(v.Inbox[id], func(e ledger.Entry) bool { return e.Order == order })
+	})
+}

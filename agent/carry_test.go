@@ -1,0 +1,230 @@
+package agent_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockcluster/lockcluster/agent"
+	"github.com/lockcluster/lockcluster/internal/atlantistest"
+	"github.com/lockcluster/lockcluster/internal/fakeforge"
+	"github.com/lockcluster/lockcluster/internal/testutil"
+)
+
+func init() { atlantistest.RunAsProvider() }
+
+// onEqualPaths gives each replica its own data directory under the same path, as on separate machines, and more environment.
+func (f *fleet) onEqualPaths(env ...string) *fleet {
+	f.t.Helper()
+	if err := exec.Command("unshare", "-rm", "true").Run(); err != nil {
+		f.t.Skipf("CARRIED PLANS WERE NOT TESTED: they need mount namespaces: unshare: %v", err)
+	}
+	f.wrap = func(name string) ([]string, string) {
+		mount := `mkdir -p "$1" "$2" && mount --bind "$1" "$2" && shift 2 && exec env "$@"`
+		return append([]string{"unshare", "-rm", "sh", "-c", mount, "sh", f.DataDir(name), f.DataDir("volume")}, env...), f.DataDir("volume")
+	}
+	return f
+}
+
+// standIn selects the script that stands in for Terraform. It writes and checks plan files too, and is much faster.
+func standIn(t testing.TB) { t.Setenv("LOCKCLUSTER_TERRAFORM", "stand-in") }
+
+func (f *fleet) awaitCopy(p *atlantistest.Pull) {
+	f.t.Helper()
+	f.awaitPull(p, func(got agent.Pull) bool { return got.State == agent.StateReady && got.PlanCopies == 1 })
+}
+
+func (f *fleet) expectPlanCount(want int) {
+	f.t.Helper()
+	if plans := f.Ran(atlantistest.Plan); len(plans) != want {
+		f.t.Fatalf("%d plans have run, want %d: %q", len(plans), want, plans)
+	}
+}
+
+func numbered(n int) (projects []string) {
+	for i := range n {
+		projects = append(projects, fmt.Sprintf("p%d", i))
+	}
+	return projects
+}
+
+// The reviewed plan file is applied after its replica has died with its disk, with a provider that only that disk had.
+func TestReviewedPlanSurvivesItsReplica(t *testing.T) {
+	testutil.Long(t)
+	if _, err := exec.LookPath("terraform"); err != nil || os.Getenv("LOCKCLUSTER_TERRAFORM") == "stand-in" {
+		t.Skip("Terraform is not installed or not selected")
+	}
+	t.Parallel()
+	mirror := t.TempDir()
+	f := newFleet(t, atlantistest.Options{Files: fakeforge.Files{
+		"a/other.tf": atlantistest.RequireProvider + `resource "terraform_data" "not_targeted" {}`,
+	}}).onEqualPaths(atlantistest.ProviderMirror(t, mirror)...).pair()
+	pull := f.Open("a")
+	pull.Expect("2 to add")
+	pull.Comment("atlantis plan -d a -- -target=terraform_data.change").Expect("1 to add")
+	f.awaitCopy(pull)
+	owner, _ := f.sides(pull)
+
+	owner.Kill()
+	for _, lost := range []string{f.DataDir(owner.Name), mirror + "/mirror", mirror + "/runs"} {
+		if err := os.RemoveAll(lost); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pull.Comment("atlantis apply").Expect("Apply complete! Resources: 1 added")
+	f.ExpectApplied(pull.Change("a"))
+	f.expectPlanCount(2)
+	if _, err := os.Stat(mirror + "/runs"); err != nil {
+		t.Errorf("the carried provider has not run: %v", err)
+	}
+}
+
+// Replica b has a copy of each plan and is frozen while a outdates them. A damaged copy costs a re-plan too.
+func TestStaleCopiesAreNeverApplied(t *testing.T) {
+	testutil.Long(t)
+	projects := []string{"replanned", "pushed", "unlocked", "unstored", "applying", "intact"}
+	f := newFleet(t, atlantistest.Options{Projects: projects}).onEqualPaths()
+	a, pulls := f.start("a"), map[string]*atlantistest.Pull{}
+	for _, project := range projects {
+		pulls[project] = f.Open(project)
+		pulls[project].Expect("1 to add")
+	}
+	b := f.start("b")
+	for _, pull := range pulls {
+		f.awaitCopy(pull)
+	}
+
+	b.Signal(syscall.SIGSTOP)
+	pulls["replanned"].Comment("atlantis plan -d replanned -- -target=terraform_data.change").Expect("1 to add") // the same status bytes
+	pulls["pushed"].Push("pushed").Expect("1 to add")
+	pulls["unlocked"].Comment("atlantis unlock").Expect("unlocked")
+	f.await(pulls["unlocked"], "a", agent.StateNeedsPlan) // finished, so that b does not repeat it
+	applying, planning := f.Hold(atlantistest.Apply, "applying"), f.Hold(atlantistest.Plan, "unstored")
+	pulls["applying"].Comment("atlantis apply")
+	pulls["unstored"].Comment("atlantis plan -d unstored")
+	applying.Wait()
+	planning.Wait()
+	f.nodes.All[0].Signal(syscall.SIGSTOP) // the plan's comment is posted, its status is not stored
+	planning.Release()
+	pulls["unstored"].Reply()
+	a.Kill()
+	f.nodes.All[0].Signal(syscall.SIGCONT)
+	b.Signal(syscall.SIGCONT)
+	applying.Release()
+
+	f.SendTo(b.URL)
+	planned := len(f.Ran(atlantistest.Plan))
+	for _, project := range []string{"replanned", "pushed", "unstored"} {
+		pulls[project].Expect("planning again")
+		if !strings.Contains(pulls[project].Reply(), "1 to add") {
+			t.Errorf("%s was not planned again", project)
+		}
+	}
+	pulls["applying"].Expect("outcome is unknown")
+	pulls["applying"].Comment("atlantis apply").Expect("apply was refused")
+	pulls["unlocked"].Comment("atlantis apply -d unlocked").Expect("Error")
+	pulls["intact"].Comment("atlantis apply").Expect("Apply complete!")
+	f.ExpectApplied(pulls["applying"].Change("applying"), pulls["intact"].Change("intact"))
+	again := f.Ran(atlantistest.Plan)[planned:]
+	if slices.Contains(again, pulls["intact"].Change("intact")) || !slices.Contains(again, pulls["pushed"].Change("pushed")) {
+		t.Errorf("planned again: %q", again)
+	}
+}
+
+// A copy is replaced when its replica returns without a disk. A damaged copy costs a re-plan.
+func TestLostAndDamagedCopies(t *testing.T) {
+	testutil.Long(t)
+	t.Parallel()
+	f := newFleet(t, atlantistest.Options{RunSteps: true}).onEqualPaths().pair()
+	pull := f.Open("a")
+	pull.Expect("Plan made")
+	f.awaitCopy(pull)
+	owner, other := f.sides(pull)
+	other.Kill()
+	f.awaitPull(pull, func(got agent.Pull) bool { return got.PlanCopies == 0 })
+	if err := os.RemoveAll(f.DataDir(other.Name)); err != nil {
+		t.Fatal(err)
+	}
+	f.start(other.Name)
+	f.awaitCopy(pull)
+
+	copies, _ := filepath.Glob(filepath.Join(f.DataDir(other.Name), "lockcluster", "archives", strings.Repeat("[0-9a-f]", 64)))
+	if len(copies) != 1 || os.Truncate(copies[0], 1000) != nil {
+		t.Fatalf("cannot damage the copy among %q", copies)
+	}
+	owner.Kill()
+	pull.Expect("planning again")
+	pull.Expect("Plan made")
+}
+
+// A rolling restart, a move, a drain and the crash of a lone owner keep every plan.
+func TestRollingRestartKeepsPlans(t *testing.T) {
+	testutil.Long(t)
+	if os.Getenv("LOCKCLUSTER_FULL") == "" {
+		standIn(t)
+	}
+	projects := numbered(20)
+	f := newFleet(t, atlantistest.Options{Projects: projects}).onEqualPaths().pair()
+	var pulls []*atlantistest.Pull
+	for _, project := range projects {
+		pulls = append(pulls, f.Open(project))
+		pulls[len(pulls)-1].Expect("1 to add")
+	}
+	for _, name := range []string{"a", "b"} {
+		f.replica(name).stop(t)
+		f.start(name)
+	}
+	f.await(pulls[0], "a", agent.StateReady)
+	f.run("pulls", "move", nameOf(pulls[0]), "--to", "b", "--timeout", "2m")
+	f.run("replicas", "drain", "b", "--timeout", "2m")
+	f.replica("b").stop(t)
+	for _, pull := range pulls {
+		f.await(pull, "a", agent.StateReady)
+	}
+	f.replica("a").Kill()
+	f.start("a")
+
+	var changes []string
+	for i, pull := range pulls {
+		pull.Comment("atlantis apply").Expect("Apply complete!")
+		changes = append(changes, pull.Change(projects[i]))
+	}
+	f.ExpectApplied(changes...)
+	f.expectPlanCount(len(projects))
+}
+
+// BenchmarkPlanCopy measures the time from a plan's comment until "pulls list" shows its copy.
+func BenchmarkPlanCopy(b *testing.B) {
+	for _, busy := range []bool{false, true} {
+		b.Run(fmt.Sprintf("applying=%t", busy), func(b *testing.B) {
+			f := newFleet(b, atlantistest.Options{Projects: append(numbered(b.N), "long")}).onEqualPaths()
+			f.start("a")
+			long := f.Open("long")
+			long.Expect("1 to add")
+			f.start("b")
+			f.run("replicas", "drain", "b")
+			if busy {
+				hold := f.Hold(atlantistest.Apply, "long")
+				defer hold.Release()
+				long.Comment("atlantis apply")
+				hold.Wait()
+			}
+			var total time.Duration
+			for _, project := range numbered(b.N) {
+				pull := f.Open(project)
+				pull.Reply()
+				start := time.Now()
+				f.awaitCopy(pull)
+				total += time.Since(start)
+			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(total.Seconds()/float64(b.N), "s/copy")
+		})
+	}
+}

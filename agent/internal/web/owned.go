@@ -1,0 +1,204 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"crypto/subtle"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/agent/internal/forge"
+	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/owner"
+	"github.com/lockcluster/lockcluster/agent/internal/peer"
+)
+
+const (
+	// runTimeout limits how long a request counts as running after its client has gone.
+	runTimeout  = 24 * time.Hour
+	readTimeout = 5 * time.Second
+)
+
+func equal(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
+
+// deleteLock sends the lock page's "Discard" to the replica that has the plan.
+func (h *Handler) deleteLock(w http.ResponseWriter, r *http.Request) {
+	local := h.proxy(h.local)
+	settings := h.Manager.Settings
+	user, password, _ := r.BasicAuth()
+	text, err := url.PathUnescape(r.URL.Query().Get("id"))
+	if err != nil || text == "" || settings.WebUser != "" && (!equal(user, settings.WebUser) || !equal(password, settings.WebPassword)) {
+		local.ServeHTTP(w, r) // Atlantis rejects it
+		return
+	}
+	lock, err := h.lock(r.Context(), text)
+	if err != nil || lock == nil {
+		status, text := http.StatusNotFound, "No lock found"
+		if err != nil {
+			status, text = http.StatusServiceUnavailable, "The lock was not deleted: "+err.Error()
+		}
+		http.Error(w, text, status)
+		return
+	}
+	local.ModifyResponse = func(resp *http.Response) error { // Atlantis reports success whatever became of its DEL
+		if resp.StatusCode != http.StatusOK {
+			return nil
+		}
+		now, err := h.lock(resp.Request.Context(), text)
+		if err == nil && now != nil && now.Token == lock.Token {
+			err = errors.New("the lock is still held")
+		}
+		return err
+	}
+	id, isPull := ledger.PullOf(lock.Owner)
+	if !isPull {
+		local.ServeHTTP(w, r)
+		return
+	}
+	h.atOwner(w, r, id, false, local)
+}
+
+func (h *Handler) lock(ctx context.Context, text string) (*lockcluster.Lock, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	lock, _, err := h.Manager.Store.Client.GetLock(ctx, h.Manager.Store.Namespace, text)
+	return lock, err
+}
+
+// api sends /api/plan and /api/apply for a pull request to its owner.
+func (h *Handler) api(w http.ResponseWriter, r *http.Request) {
+	local := h.proxy(h.local)
+	if secret := h.Manager.Settings.APISecret; secret == "" || !equal(r.Header.Get("X-Atlantis-Token"), secret) {
+		local.ServeHTTP(w, r) // Atlantis rejects it
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), eventTimeout)
+	defer cancel()
+	body, release, err := h.readBody(ctx, w, r)
+	release()
+	var request apiRequest
+	if err != nil || json.Unmarshal(body, &request) != nil {
+		http.Error(w, "failed to parse request", http.StatusBadRequest)
+		return
+	}
+	applies := r.URL.Path == "/api/apply"
+	if applies && h.refuseFrozen(w, r, &request) {
+		return
+	}
+	if r = withBody(r, body); request.PR <= 0 {
+		answered := false
+		local.ModifyResponse = func(*http.Response) error {
+			answered = true
+			return nil
+		}
+		if err := h.Manager.Call(applies, func() bool { serveToEnd(local, w, r); return answered }); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		}
+		return
+	}
+	id := ledger.PullID{Host: h.hostOf(request.Type), Repo: request.Repository, Number: request.PR}
+	h.atOwner(w, r, id, applies, local)
+}
+
+// apiRequest is the body of /api/plan and /api/apply.
+type apiRequest struct {
+	Repository, Type string
+	PR               int
+	Projects         []string
+	Paths            []struct {
+		Project   string `json:"project_name"`
+		Workspace string
+	}
+}
+
+// workspaces returns those that the request names, or none if it names a project, whose workspace is in the repository.
+func (a *apiRequest) workspaces() (workspaces []string) {
+	if len(a.Projects) > 0 {
+		return nil
+	}
+	for _, p := range a.Paths {
+		if p.Project != "" {
+			return nil
+		}
+		workspaces = append(workspaces, cmp.Or(p.Workspace, forge.DefaultWorkspace))
+	}
+	return workspaces
+}
+
+// refuseFrozen responds to an apply, and returns true, unless it is certain that no freeze covers it.
+func (h *Handler) refuseFrozen(w http.ResponseWriter, r *http.Request, request *apiRequest) bool {
+	ctx, cancel := context.WithTimeout(r.Context(), readTimeout)
+	defer cancel()
+	why, err := h.Manager.Frozen(ctx, request.Repository, request.workspaces())
+	switch {
+	case err != nil:
+		http.Error(w, "apply was not run: cannot check for a freeze: "+err.Error(), http.StatusServiceUnavailable)
+	case why != "":
+		http.Error(w, owner.RefusedError(why).Error(), http.StatusConflict)
+	default:
+		return false
+	}
+	return true
+}
+
+// hostOf returns the host of the forge of a type as the API names it, or of the only forge.
+func (h *Handler) hostOf(forgeType string) string {
+	all := h.Manager.Settings.Forges
+	var hosts []string
+	for name, account := range map[string]*forge.Account{
+		"Github": all.GitHub, "Gitlab": all.GitLab, "Gitea": all.Gitea, "Bitbucket": all.Bitbucket, "AzureDevops": all.Azure,
+	} {
+		if account == nil || !strings.HasPrefix(forgeType, name) && forgeType != "" {
+			continue
+		}
+		base := account.BaseURL
+		if !strings.Contains(base, "://") {
+			base = "https://" + base
+		}
+		if u, err := url.Parse(base); err == nil {
+			hosts = append(hosts, strings.TrimPrefix(u.Hostname(), "api."))
+		}
+	}
+	if len(hosts) != 1 {
+		return ""
+	}
+	return hosts[0]
+}
+
+// atOwner serves a request with local if this replica owns the pull request, and otherwise passes it to the owner.
+func (h *Handler) atOwner(w http.ResponseWriter, r *http.Request, id ledger.PullID, applies bool, local http.Handler) {
+	if id.Host == "" { // a lock from the command line
+		id.Host = h.hostOf("")
+	}
+	if err := id.Validate(); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	replica, err := h.Manager.Locate(r.Context(), id)
+	switch {
+	case err != nil:
+	case replica.Boot == h.Manager.Self.Boot:
+		err = h.Manager.Serve(r.Context(), id, applies, func() { serveToEnd(local, w, r) })
+	case peer.IsPeer(r):
+		err = owner.ErrUnavailable
+	default:
+		h.proxy(h.peerTarget(replica)).ServeHTTP(w, r)
+	}
+	if _, refused := errors.AsType[owner.RefusedError](err); refused {
+		http.Error(w, err.Error(), http.StatusConflict)
+	} else if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	}
+}
+
+// serveToEnd waits for Atlantis's response even if the client has gone, because Atlantis goes on.
+func serveToEnd(local http.Handler, w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), runTimeout)
+	defer cancel()
+	local.ServeHTTP(w, r.WithContext(ctx))
+}

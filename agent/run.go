@@ -1,0 +1,345 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"golang.org/x/net/netutil"
+
+	"github.com/lockcluster/lockcluster/agent/internal/archive"
+	"github.com/lockcluster/lockcluster/agent/internal/carry"
+	"github.com/lockcluster/lockcluster/agent/internal/child"
+	"github.com/lockcluster/lockcluster/agent/internal/front"
+	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/owner"
+	"github.com/lockcluster/lockcluster/agent/internal/peer"
+	"github.com/lockcluster/lockcluster/agent/internal/web"
+)
+
+const (
+	startPoll = 50 * time.Millisecond
+	// startTimeout allows for Atlantis to download Terraform.
+	startTimeout = 10 * time.Minute
+	// Limits of the HTTP port.
+	connectionsMax = 4096
+	headerTimeout  = 10 * time.Second
+	idleTimeout    = 2 * time.Minute
+)
+
+// replica is a running agent.
+type replica struct {
+	Config
+	settings     child.Settings
+	certificate  *tls.Certificate // for users, or nil
+	listener     net.Listener
+	registry     *prometheus.Registry
+	archives     *archive.Store
+	peers        *peer.Network
+	manager      *owner.Manager
+	registration *ledger.Registration
+	front        *front.Front
+	process      *child.Process
+	atlantis     *child.Client
+	tasks        sync.WaitGroup
+}
+
+// Run starts Atlantis and serves until ctx ends. It then hands its pull requests to other replicas, lets running
+// commands finish, and stops Atlantis. If Atlantis exits by itself, Run returns an error; start it again.
+//
+// On Linux the calling process adopts and reaps all orphaned descendants, so it must start no other programs.
+func Run(ctx context.Context, cfg Config) error {
+	settings, err := child.ReadSettings(cfg.Command, cfg.Environ)
+	if err != nil {
+		return configError{err}
+	}
+	if err := cfg.complete(settings); err != nil {
+		return err
+	}
+	cfg.Log = cmp.Or(cfg.Log, slog.Default()).With("replica", cfg.Name)
+	r := &replica{Config: cfg, settings: settings, registry: prometheus.NewRegistry()}
+	r.registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: "lockcluster_agent"}))
+	if settings.CertFile != "" {
+		certificate, err := tls.LoadX509KeyPair(settings.CertFile, settings.KeyFile)
+		if err != nil {
+			return invalid("load Atlantis's --ssl-cert-file and --ssl-key-file: %w", err)
+		}
+		r.certificate = &certificate
+	}
+	store, err := cfg.connect()
+	if err != nil {
+		return err
+	}
+	defer store.Client.Close()
+	disk, err := child.OpenDisk(ctx, settings, r.Log)
+	if err != nil {
+		return ignoreStop(ctx, err)
+	}
+	defer disk.Close()
+	limits := archive.Limits{MaxArchive: int64(r.ArchiveMiB) << 20, MaxTotal: int64(r.ArchivesMiB) << 20}
+	if r.archives, err = archive.Open(settings.DataDir, settings.PlanDir, limits, archive.WithCredentials(settings.CloneCredentials)); err != nil {
+		return err
+	}
+	defer r.archives.Close()
+	if r.listener, err = net.Listen("tcp", r.Listen); err != nil {
+		return fmt.Errorf("--listen: %w", err)
+	}
+	defer r.listener.Close()
+
+	// The parts outlive ctx: Atlantis needs them to finish its commands.
+	alive, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer r.tasks.Wait()
+	defer stop()
+	if err := r.start(ctx, alive, store, disk); err != nil {
+		if r.process != nil {
+			r.process.KillAll()
+		}
+		return ignoreStop(ctx, err)
+	}
+	return r.serve(ctx, alive)
+}
+
+// start joins the cluster and starts Atlantis.
+func (r *replica) start(ctx, alive context.Context, store *ledger.Store, disk *child.Disk) (err error) {
+	mirror := ledger.NewMirror()
+	if r.peers, err = peer.New(mirror.Replicas); err != nil {
+		return err
+	}
+	self := ledger.Replica{
+		Name: r.Name, Boot: rand.Text(), PublicKey: r.peers.PublicKey, Started: time.Now(),
+		Disks: disk.IDs(), Paths: strings.TrimSpace(r.settings.DataDir + " " + r.settings.PlanDir),
+	}
+	if err := awaitCluster(ctx, r.Log, func() (err error) {
+		self.Address = r.address()
+		r.registration, err = store.Admit(ctx, self, r.Grace)
+		return err
+	}); err != nil {
+		return err
+	}
+	r.manager = owner.New(owner.Config{
+		Store: store, Mirror: mirror, Self: self, Grace: r.Grace, Disk: disk, Settings: r.settings, Metrics: owner.NewMetrics(r.registry), Log: r.Log,
+		Carrier: carry.New(r.archives, self, mirror, r.peers), PriorityLabels: r.PriorityLabels,
+	})
+	version, err := r.startAtlantis(ctx, alive)
+	if err != nil {
+		return err
+	}
+	if err := awaitCluster(ctx, r.Log, func() error {
+		return r.registration.Renew(ctx, func(self *ledger.Replica) { self.Version = version })
+	}); err != nil {
+		return err
+	}
+	r.tasks.Go(func() { mirror.Follow(alive, store) })
+	view, _ := store.View(ctx) // only for the warning
+	for _, other := range view.Replicas {
+		if other.Paths != self.Paths {
+			r.Log.Warn("another replica's data directory has a different path: pull requests that move between the two are planned again",
+				"other", other.Name, "its_path", other.Paths, "this_path", self.Paths)
+		}
+	}
+	return nil
+}
+
+// startAtlantis starts the Redis front and Atlantis, and returns Atlantis's version.
+func (r *replica) startAtlantis(ctx, alive context.Context) (version string, err error) {
+	loopback, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", err
+	}
+	password := rand.Text()
+	r.front = front.New(alive, front.Config{Store: r.manager.Store, Owners: r.manager, Password: password, Redact: r.RedactStoredCredentials, Log: r.Log})
+	r.tasks.Go(func() { r.front.Serve(alive, loopback) })
+	r.process, err = child.Start(child.Launch{
+		Command: r.Command, Environ: r.Environ, Settings: r.settings, URL: r.defaultURL(),
+		RedisAddr: loopback.Addr().String(), RedisPassword: password, Disk: r.manager.Disk,
+	})
+	if err != nil {
+		return "", err
+	}
+	r.atlantis = child.NewClient(r.process.Addr())
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	for {
+		status, err := r.atlantis.Status(ctx)
+		if err == nil {
+			return status.Version, status.CheckVersion()
+		}
+		select {
+		case <-r.process.Exited():
+			return "", fmt.Errorf("start Atlantis: %w: its output above says why", cmp.Or(r.process.ExitError(), errors.New("it has exited")))
+		case <-ctx.Done():
+			return "", fmt.Errorf("start Atlantis: no response within %s: %w", startTimeout, err)
+		case <-time.After(startPoll):
+		}
+	}
+}
+
+func (r *replica) port() string { return strconv.Itoa(r.listener.Addr().(*net.TCPAddr).Port) }
+
+// defaultURL is Atlantis's own default, with the agent's port.
+func (r *replica) defaultURL() string {
+	host, _ := os.Hostname()
+	if r.certificate != nil {
+		return "https://" + net.JoinHostPort(host, r.port())
+	}
+	return "http://" + net.JoinHostPort(host, r.port())
+}
+
+// address returns where other agents connect: the listener's own address, else this machine's on the route to a
+// node, else its host name.
+func (r *replica) address() string {
+	if bound := r.listener.Addr().(*net.TCPAddr); r.Advertise != "" || !bound.IP.IsUnspecified() {
+		return cmp.Or(r.Advertise, bound.String())
+	}
+	for _, endpoint := range r.Client.Endpoints {
+		route, err := net.DialTimeout("udp", endpoint, tryTimeout) // sends nothing
+		if err != nil {
+			continue
+		}
+		ip := route.LocalAddr().(*net.UDPAddr).IP
+		if _ = route.Close(); !ip.IsLoopback() {
+			return net.JoinHostPort(ip.String(), r.port())
+		}
+	}
+	host, _ := os.Hostname()
+	return net.JoinHostPort(host, r.port())
+}
+
+// serve runs the replica until it must stop, and stops it.
+func (r *replica) serve(ctx, alive context.Context) error {
+	working, stopWork := context.WithCancel(alive)
+	defer stopWork()
+	var work sync.WaitGroup
+	rival := make(chan error, 1)
+	work.Go(func() { rival <- r.heartbeat(working) })
+	work.Go(func() { r.manager.WatchAtlantis(working, r.atlantis) })
+	err := r.adopt(ctx)
+	server := &http.Server{
+		Handler:           web.New(web.Config{Manager: r.manager, Atlantis: r.atlantis, Peers: r.peers, ClusterTLS: r.Client.TLS, Registry: r.registry}),
+		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, ErrorLog: slog.NewLogLogger(r.Log.Handler(), slog.LevelDebug),
+	}
+	defer server.Close()
+	if err == nil {
+		work.Go(func() { r.manager.Run(working) })
+		go func() {
+			_ = server.Serve(r.peers.Listen(netutil.LimitListener(r.listener, connectionsMax), r.certificate))
+		}()
+		r.Log.Info("serving Atlantis", "listen", r.listener.Addr().String(), "advertise", r.manager.Self.Address, "atlantis_pid", r.process.PID())
+		select {
+		case <-ctx.Done():
+		case <-r.process.Exited():
+		case err = <-rival:
+		}
+	}
+	patience, cancel := context.WithTimeout(alive, r.StopTimeout)
+	defer cancel()
+	if err == nil {
+		r.drain(patience)
+	}
+	select {
+	case <-r.process.Exited():
+		err = fmt.Errorf("the Atlantis process has exited: %w", cmp.Or(r.process.ExitError(), errors.New("exit status 0")))
+	default:
+	}
+	applying := r.manager.Applying()
+	stopWork()
+	work.Wait()
+	return cmp.Or(err, r.stop(patience, server, applying))
+}
+
+func (r *replica) adopt(ctx context.Context) error {
+	if r.Adopt {
+		return r.manager.Adopt(ctx)
+	}
+	if unmarked, _ := owner.Unmarked(r.manager.Disk); len(unmarked) > 0 {
+		r.Log.Warn("the data directory has pull requests from before the agent: without \"lockcluster import\" their locks are not held, and without --adopt they need new plans",
+			"pulls", len(unmarked))
+	}
+	return nil
+}
+
+// heartbeat renews the replica's record while Atlantis responds, so that a frozen Atlantis loses its pull requests too.
+func (r *replica) heartbeat(ctx context.Context) error {
+	interval := min(ledger.HeartbeatMax, r.Grace/5)
+	for healthy := true; ledger.Sleep(ctx, interval); {
+		err := errors.New("no response from Atlantis")
+		if r.manager.Responsive() {
+			limited, cancel := context.WithTimeout(ctx, 2*tryTimeout)
+			err = r.registration.Renew(limited, nil)
+			cancel()
+		}
+		switch {
+		case errors.Is(err, ledger.ErrRival):
+			return err
+		case err != nil && healthy && ctx.Err() == nil:
+			r.Log.Warn("suspended: cannot renew the replica's record", "error", err)
+		case err == nil && !healthy:
+			r.Log.Info("resumed")
+		}
+		healthy = err == nil
+	}
+	return nil
+}
+
+// drain hands over all pull requests, each when its commands have finished. It gives up if Atlantis exits.
+func (r *replica) drain(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	select {
+	case <-r.process.Exited():
+		return
+	default:
+	}
+	go func() {
+		select {
+		case <-r.process.Exited():
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	r.Log.Info("stopping: handing over the pull requests")
+	r.manager.Stop()
+	announce, stop := context.WithTimeout(ctx, 2*tryTimeout)
+	_ = r.registration.Renew(announce, func(self *ledger.Replica) { self.Stopping = true }) // the heartbeat repeats it
+	stop()
+	r.manager.Drain(ctx)
+}
+
+// stop leaves the cluster and ends Atlantis. An apply that Atlantis has left behind is given time to write its state.
+func (r *replica) stop(patience context.Context, server *http.Server, applying bool) error {
+	brief, cancel := context.WithTimeout(context.Background(), flushTimeout)
+	defer cancel()
+	leave, stop := context.WithTimeout(brief, 2*tryTimeout)
+	_ = r.registration.Remove(leave) // otherwise it expires
+	stop()
+	_ = server.Shutdown(brief)
+	r.process.Terminate()
+	var err error
+	select {
+	case <-r.process.Exited():
+	case <-patience.Done():
+		err = fmt.Errorf("killed Atlantis: its commands did not finish within --stop-timeout %s", r.StopTimeout)
+	}
+	if applying && err == nil {
+		r.Log.Warn("waiting for the Terraform process that Atlantis has left")
+		select {
+		case <-r.process.Orphaned():
+		case <-patience.Done():
+		}
+	}
+	r.process.KillAll()
+	return cmp.Or(err, flush(r.front))
+}
