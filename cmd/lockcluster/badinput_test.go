@@ -73,7 +73,7 @@ func TestServerRefusesToStart(t *testing.T) {
 		"address of nobody":      {more: []string{"--http-addr", "192.0.2.1:80", "--insecure"}, want: []string{"--http-addr", "give an address of this machine"}},
 		"port that is none":      {code: 2, more: []string{"--http-addr", "127.0.0.1:99999"}, want: []string{"--http-addr", "at most 65535"}},
 		"foreign directory":      {prepare: func(dir string) { write(dir, "photos", "x") }, want: []string{"photos", "--data-dir"}},
-		"a file as directory":    {prepare: func(dir string) { write(filepath.Dir(dir), filepath.Base(dir), "x") }, want: []string{"is a file", "--data-dir"}},
+		"a file as directory":    {prepare: func(dir string) { write(filepath.Dir(dir), filepath.Base(dir), "x") }, code: 2, want: []string{"is a file", "--data-dir"}},
 		"directory nowhere":      {more: []string{"--data-dir", "/proc/nowhere"}, want: []string{"cannot be made", "another --data-dir"}},
 		"wrong node id":          {prepare: func(dir string) { write(dir, "node.json", `{"format":1,"node_id":"n7","log_store":"wal"}`) }, want: []string{`"n7"`, "--node-id n7"}},
 		"newer format":           {prepare: func(dir string) { write(dir, "node.json", `{"format":9,"node_id":"n1","log_store":"wal"}`) }, want: []string{"format 9", "newer build"}},
@@ -148,6 +148,7 @@ func TestDevRefusesToStart(t *testing.T) {
 // Import and snapshot commands refuse files that are something else, or
 // damaged, without asking any cluster.
 func TestBadFiles(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	file := func(name string, b []byte) string {

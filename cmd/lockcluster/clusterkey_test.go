@@ -44,6 +44,7 @@ func startThree(t *testing.T, keyFiles ...string) (nodes []*serverRun, dataDirs 
 
 // A node does not go on alone beside the others of its cluster, whatever cluster key the command is given.
 func TestRecoverBesideNodesWithAKey(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	key := newKey(t)
 	nodes, dirs := startThree(t, key, key, key)
@@ -74,6 +75,7 @@ func TestRecoverBesideNodesWithAKey(t *testing.T) {
 // Nodes that have no cluster key in common say so, in the log and in the status, and do not advise what would harm:
 // "cluster recover".
 func TestNodesWithoutACommonKey(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	key, other := newKey(t), newKey(t)
 	nodes, _ := startThree(t, key, other, "")

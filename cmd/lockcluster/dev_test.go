@@ -139,6 +139,7 @@ func clusterStatus(t *testing.T, d *devRun) status {
 // A node that is killed is reported, the others go on, and dev starts it again;
 // with --data-dir the locks are there after a restart of all.
 func TestDevNodeDiesAndRestart(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	arguments := []string{"--base-port", freeBasePort(t, 3), "--data-dir", dir}
@@ -179,6 +180,7 @@ func TestDevNodeDiesAndRestart(t *testing.T) {
 // A node that was removed is none of the cluster's any more: those that are left
 // go on, and dev says which of its nodes run.
 func TestDevNodeIsRemoved(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	d := startDev(t, "--base-port", freeBasePort(t, 2), "--nodes", "2")
 	left := "n1"
@@ -200,6 +202,7 @@ func TestDevNodeIsRemoved(t *testing.T) {
 // and after its removal from the cluster. dev gives the reason once, however
 // often it tries, and the node is back when its data is.
 func TestDevDamagedNode(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	arguments := []string{"--base-port", freeBasePort(t, 3), "--data-dir", dir}
@@ -293,6 +296,7 @@ func TestDevKilled(t *testing.T) {
 // Leadership moves when asked, a backup is restored under rising tokens, and a
 // member is refused or removed with a clear word.
 func TestClusterCommands(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	d := startDev(t, "--base-port", freeBasePort(t, 3))
 	next := d.Nodes[0].ID
@@ -346,6 +350,7 @@ func TestClusterCommands(t *testing.T) {
 
 // A second "dev" on the file of an earlier one serves its locks.
 func TestDevTakesOverTheFileOfAnEarlierOne(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "atlantis.db")
 	copyFile(t, filepath.Join(fixtures, "atlantis-0.47.1.db"), file)

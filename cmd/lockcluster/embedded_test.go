@@ -70,6 +70,7 @@ func TestServerOnBoltDB(t *testing.T) {
 // A node with backend boltdb that is killed while clients compete for locks has lost none that it
 // has acknowledged when it is back, and has granted none to two of them.
 func TestServerOnBoltDBIsKilled(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	arguments := embeddedArguments(t, filepath.Join(t.TempDir(), "n1"), "boltdb")
 	const rounds, clients, acknowledgedMin = 8, 8, 100
@@ -161,6 +162,7 @@ func (h *holders) check(t *testing.T, addr string) {
 // Two processes serve the locks of one Redis, and one after the other is killed while clients of
 // both compete: no lock is granted to two of them, and none that was acknowledged is lost.
 func TestServersOnRedisAreKilled(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	store := redistest.Start(t)
 	var arguments [2][]string

@@ -38,8 +38,8 @@ func TestMain(m *testing.M) {
 	}
 	binary = filepath.Join(dir, "lockcluster")
 	code := 1
-	if out, err := exec.Command("go", "build", "-o", binary, ".").CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "build the command: %v\n%s", err, out)
+	if err := testutil.BuildCommand("../..", binary); err != nil {
+		fmt.Fprintln(os.Stderr, err)
 	} else {
 		code = m.Run()
 	}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // fixtures is where the databases of real Atlantis versions are. Their values
@@ -173,6 +175,7 @@ func TestImportFollowLeavesOut(t *testing.T) {
 // far and until when, and ends with exit code 1 and what to do; an import without
 // --follow ends by itself, and says so as clearly. Neither shows the password.
 func TestImportWaits(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // nobody accepts: connected, and no answer
 	if err != nil {

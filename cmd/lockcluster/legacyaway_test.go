@@ -19,6 +19,7 @@ import (
 // While the legacy system decides and is away, a node stays ready, because all
 // nodes are alike, and says so: in readyz, in a metric and in the status.
 func TestLegacySystemAway(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	old := redistest.Start(t)
 	s := startServer(t, append(serverArguments(t, filepath.Join(t.TempDir(), "n1")), "--legacy-redis", "redis://"+old.Addr+"/0")...)
@@ -73,6 +74,7 @@ func TestLegacySystemAway(t *testing.T) {
 // A comparison without the legacy system, whether that is gone or does not answer,
 // is no comparison without a leader: it names the legacy system and says what to do.
 func TestCompareWithoutTheLegacySystem(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	old := redistest.Start(t)
 	s := startServer(t, append(serverArguments(t, filepath.Join(t.TempDir(), "n1")), "--legacy-redis", "redis://"+old.Addr+"/0")...)

@@ -16,6 +16,7 @@ import (
 // Nodes that have DNS names for addresses find each other again under new IP addresses: one
 // that moves alone, and all at once. Nothing is told to the cluster.
 func TestNamesOutliveAddresses(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	if os.Geteuid() != 0 {
 		t.Skip("SKIPPED: only root can give the nodes an /etc/hosts of their own")

@@ -12,6 +12,7 @@ import (
 // The configuration blocks of the enhanced locking proposal start a node as they stand, and
 // mean what they say: by default Atlantis's own store stays in charge.
 func TestBlocksOfTheProposal(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	for _, c := range []struct{ name, block, mode string }{
 		{"default", "enhanced-locking:\n  enabled: false\n  backend: boltdb\n  compatibility-mode: true\n", "mode legacy · active system legacy"},

@@ -77,6 +77,7 @@ func wantLocks(t *testing.T, endpoints string, n int) {
 // Three nodes that come back under new addresses serve again after the runbook, with all
 // locks.
 func TestRunbookForNewAddresses(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	blocks := readRunbook(t, disasters)
 	r := startDisaster(t, blocks)
@@ -99,6 +100,7 @@ func TestRunbookForNewAddresses(t *testing.T) {
 // After the loss of two of three disks the runbook brings the service back, names what may be
 // lost, and ends with three voters. Tokens go on rising.
 func TestRunbookForLostDisks(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	blocks := readRunbook(t, disasters)
 	r := startDisaster(t, blocks)

@@ -82,6 +82,7 @@ const assert = require("assert");
 
 // The usual Redis clients and tools work with a node as with a Redis.
 func TestRedisClients(t *testing.T) {
+	testutil.Long(t)
 	for program, pkg := range map[string]string{"redis-cli": "redis-tools", "prometheus-redis-exporter": "prometheus-redis-exporter"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skipf("SKIPPED: no %s on this machine; make test installs it (apt-get install %s)", program, pkg)

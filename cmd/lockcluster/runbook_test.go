@@ -3,10 +3,13 @@ package main
 import (
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // The documents whose commands are executed here. Their conventions:
@@ -20,17 +23,17 @@ import (
 //   - An sh block whose first line is "# set" says which variables a reader
 //     sets, with values of his own: so does the test.
 const (
-	runbook   = "../../docs/MIGRATION.md"
-	disasters = "../../docs/OPERATIONS.md"
+	runbook   = "../../docs/migration"
+	disasters = "../../docs/operations/recovery.md"
 )
 
-// runbookChapters are the sections of the runbook in the order in which a
+// runbookChapters are the pages of the runbook in the order in which a
 // reader goes through them; each chapter begins with a cluster of its own.
 var runbookChapters = map[string][]string{
-	"A": {"Start the nodes", "The checklist", "Option A: stop, import, start"},
-	"B": {"Start the nodes", "Option B: attach, shadow, switch", "The way back", "Automatic rollback", "What to watch", "The last step: let the old store go"},
-	"F": {"Start the nodes", "Option B, shorter: follow, then switch", "The last step: let the old store go"},
-	"R": {"Start the nodes", "The same for a Redis"},
+	"A": {"setup.md", "checklist.md", "import.md"},
+	"B": {"setup.md", "staged.md", "gradual.md", "switch.md", "rollback.md", "monitoring.md", "detach.md"},
+	"F": {"setup.md", "follow.md", "detach.md"},
+	"R": {"setup.md", "redis.md"},
 }
 
 // runbookBlock is a block of commands, with what they print.
@@ -45,7 +48,7 @@ type runbookBlock struct {
 	output   *string // nil: it does not matter
 }
 
-var runbookHead = regexp.MustCompile(`^# (runs|set)( on (n\d(?:, n\d)*))?(?:, exit code (\d))?$`)
+var runbookHead = regexp.MustCompile(`^# (runs|set)( on (\w+(?:, \w+)*))?(?:, exit code (\d))?$`)
 
 // readRunbook finds the blocks of a document.
 func readRunbook(t *testing.T, document string) (blocks []runbookBlock) {
@@ -96,6 +99,23 @@ func readRunbook(t *testing.T, document string) (blocks []runbookBlock) {
 	return blocks
 }
 
+// readPages returns the blocks of all pages in a directory. Each page is one
+// section, named after its file.
+func readPages(t *testing.T, dir string) (blocks []runbookBlock) {
+	t.Helper()
+	pages, err := filepath.Glob(filepath.Join(dir, "*.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, page := range pages {
+		for _, b := range readRunbook(t, page) {
+			b.section = filepath.Base(page)
+			blocks = append(blocks, b)
+		}
+	}
+	return blocks
+}
+
 var runbookBlanks = regexp.MustCompile(`[ \t]+`)
 
 // printedAsIn reports whether a block of the document describes an output.
@@ -137,15 +157,16 @@ func TestRunbookWildcards(t *testing.T) {
 	}
 }
 
-// What docs/MIGRATION.md tells its reader to type does what it says, from the
+// What docs/migration tells its reader to type does what it says, from the
 // first node to the end of each option, and prints what it shows.
 func TestRunbook(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
-	blocks := readRunbook(t, runbook)
+	blocks := readPages(t, runbook)
 	inChapters := slices.Concat(slices.Collect(maps.Values(runbookChapters))...)
 	for _, b := range blocks {
 		if b.kind == "runs" && !slices.Contains(inChapters, b.section) {
-			t.Errorf("line %d: no chapter has the section %q", b.line, b.section)
+			t.Errorf("%s:%d: no chapter has this page", b.document, b.line)
 		}
 	}
 	for name, sections := range runbookChapters {

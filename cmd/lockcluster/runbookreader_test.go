@@ -30,6 +30,8 @@ type reader struct {
 	vars    map[string]string            // of the reader's own shell
 	perNode map[string]map[string]string // of the shells on the nodes
 	path    string                       // for PATH
+	// service, if set, executes systemctl for every unit.
+	service func(verb, machine string) error
 
 	mu       sync.Mutex // guards what follows
 	nodes    map[string]*exec.Cmd
@@ -309,6 +311,8 @@ func (r *reader) systemctl(verb, unit, node string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
+	case r.service != nil:
+		return r.service(verb, node)
 	case unit == "lockcluster" && r.perNode[node] != nil:
 		if verb == "stop" || verb == "restart" {
 			r.stopNode(node)

@@ -122,6 +122,7 @@ func TestServerDirectoryInUse(t *testing.T) {
 // A node that is told to join becomes a voter, has the locks, and a node that
 // may not join is refused with the reason.
 func TestServerJoins(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	first := startServer(t, serverArguments(t, filepath.Join(t.TempDir(), "n1"))...)
 	first.waitServing(t)
@@ -158,6 +159,7 @@ func TestServerJoins(t *testing.T) {
 // Without a quorum every command ends within its timeout and says what is
 // missing; status shows what the node sees and whose view that is.
 func TestNoQuorum(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	arguments := serverArguments(t, filepath.Join(t.TempDir(), "n1"))
 	founders := arguments[len(arguments)-1] + ",n2=" + testutil.FreeAddr(t) + ",n3=" + testutil.FreeAddr(t)
@@ -179,6 +181,7 @@ func TestNoQuorum(t *testing.T) {
 
 // A node that cannot join yet says so now and then, and not that it serves.
 func TestServerWaitsToJoin(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	s := startServer(t, append(serverArguments(t, filepath.Join(t.TempDir(), "n2")), "--node-id", "n2", "--initial-cluster", "", "--join", "127.0.0.1:1")...)
 	testutil.WaitFor(t, startTimeout, func() error {

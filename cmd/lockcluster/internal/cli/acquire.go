@@ -36,25 +36,23 @@ func (a *app) locksAcquireCommand() *cobra.Command {
 	var f acquireFlags
 	cmd := &cobra.Command{
 		Use:   "acquire KEY... (--owner ID | --pull N)",
-		Short: "Take a lock, or wait for it",
-		Long: `acquire takes a lock if it is free. If the same owner has it already, that is as
-good. If another one holds it, the answer names the holder and the exit code is 3.
-Several KEYs are taken together: all or none.
+		Short: "Acquire a lock, or wait for it",
+		Long: `acquire takes a lock. It also succeeds if the same owner already holds it. If another
+owner does, it names the holder and the exit code is 3. Several KEYs are acquired
+atomically.
 
-With --wait it takes a place in the queue and shows who holds the lock, until it has
-the lock. Ctrl-C gives up the request; if that has just got the lock, the command says
-so and the lock stays. If the command is killed, the request waits on until its time is
-over: "locks queue" shows it, "locks cancel" ends it. If the wait ends without the lock,
-the exit code is 3. With --async it does not stay: it prints the number of a ticket for
-"locks ticket" and "locks cancel".
+--wait joins the queue and shows the holder until the lock is granted. Ctrl-C cancels
+the request; a lock that was just granted is reported and stays. If the command is
+killed, the request leaves the queue within 15 seconds; a lock granted before that
+stays. If the wait ends without the lock, the exit code is 3. --async returns at once
+with a ticket for "locks ticket" and "locks cancel".
 
---timeout is how long to wait for an answer of the cluster; with --wait or --async it
-is how long to wait for the lock, an hour if it is not given.
+--timeout is the request timeout. With --wait or --async it limits the wait for the
+lock instead, and defaults to an hour.
 
-The lock of a pull request never expires. With --ttl the lock of an --owner does,
-unless it is acquired again in time; never too early: a new leader of the cluster
-counts the time anew. A lock that its owner has already lasts from then on as the
-last acquire says: without --ttl for ever.`,
+A pull request's lock never expires. An --owner lock with --ttl expires unless it is
+acquired again in time; time without a leader does not count. Each acquire replaces
+the TTL, and one without --ttl removes it.`,
 		Example: `  lockcluster locks acquire acme/infra/./default/ --pull 7 --user ann
   lockcluster locks acquire acme/infra/./default/ --pull 8 --wait --timeout 10m --priority high
   lockcluster locks acquire group/sub/infra/net/default/ --repo group/sub/infra --owner ci-42 --ttl 10m`,
@@ -78,14 +76,19 @@ last acquire says: without --ttl for ever.`,
 	fs.StringVar(&f.user, "user", "", "`name` of the user, for display")
 	fs.DurationVar(&f.ttl, "ttl", 0, "expire after this time; only with --owner")
 	fs.BoolVar(&f.wait, "wait", false, "wait until the lock is free")
-	fs.BoolVar(&f.async, "async", false, "wait, but do not stay: print a ticket")
+	fs.BoolVar(&f.async, "async", false, "join the queue, print a ticket and exit")
 	fs.StringVar(&f.priority, "priority", "", "place in the queue: low, normal, high or critical (default normal)")
 	fs.StringArrayVar(&f.batch, "batch", nil, "another `KEY` to take together with the first; may be repeated")
-	fs.StringVar(&f.reason, "reason", "", "`text` for whoever is refused the lock")
+	fs.StringVar(&f.reason, "reason", "", "`text` shown to clients that are refused the lock")
 	f.who.set = fs.Changed
 	f.key.add(fs)
 	a.addClientFlags(fs, &f.client)
-	cmd.PreRunE = func(*cobra.Command, []string) error { return f.complete(fs) }
+	cmd.PreRunE = func(_ *cobra.Command, words []string) error {
+		if dash := cmd.ArgsLenAtDash(); dash >= 0 && dash < len(words) && dash+len(f.batch) > 0 {
+			return usagef("unexpected %q after --: acquire runs no command: use \"lockcluster locks run KEY -- COMMAND\"", words[dash])
+		}
+		return f.complete(fs)
+	}
 	return cmd
 }
 
@@ -135,7 +138,7 @@ func (f *acquireFlags) requests(notes io.Writer, texts []string) (locks []lockcl
 }
 
 func (f *acquireFlags) request(text string) (lockcluster.Acquire, error) {
-	key, err := f.key.parse(text)
+	key, err := f.key.parseNew(text)
 	if err != nil {
 		return lockcluster.Acquire{}, err
 	}

@@ -21,15 +21,16 @@ func (a *app) auditCommand() *cobra.Command {
 	var since time.Duration
 	cmd := &cobra.Command{
 		Use:   "audit",
-		Short: "Show who has changed what",
-		Long: `audit prints who has changed what, a record a line, in the order of the log: time, user,
-address, action, what it was about, and the result. With -o json each line is an object.
-The nodes keep the last 128 MB; to keep more, follow it and store the lines elsewhere.
-Several records may have the same index. To go on after an interruption, write to a new file, and
-give --after the index of the last whole line, less 1: then no record is missing.
-There is an audit log where there is a cluster key. It takes the role operator.
+		Short: "Show the audit log",
+		Long: `audit prints the audit log, one record per line, in log order: time, user, address,
+action, target and result. With -o json each line is an object.
 
-While a legacy system decides, its locks are not in the log, and so not in the audit.`,
+Nodes keep the last 128 MB; to keep more, use --follow and store the output.
+Several records can share an index. To resume without a gap, write to a new file and
+set --after to the index of the last complete line, minus 1.
+
+The audit log needs a cluster key, and reading it needs the role operator.
+It omits the locks of a legacy system while that system is active.`,
 		Example: `  lockcluster audit --since 1h
   lockcluster audit --follow -o json >> audit.jsonl
   lockcluster audit --follow -o json --after 4710 >> audit-2.jsonl`,
@@ -37,8 +38,8 @@ While a legacy system decides, its locks are not in the log, and so not in the a
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.BoolVarP(&filter.Follow, "follow", "f", false, "go on with the records that come, until Ctrl-C")
-	f.DurationVar(&since, "since", 0, "only records of the last `time`, for example 1h (default all)")
+	f.BoolVarP(&filter.Follow, "follow", "f", false, "stream new records until Ctrl-C")
+	f.DurationVar(&since, "since", 0, "only records newer than this `time`, for example 1h (default all)")
 	f.Uint64Var(&filter.After, "after", 0, "only records after this log `index`")
 	return a.longCommand(cmd, func(ctx context.Context, c *connection, _ []string) error {
 		if since < 0 {
@@ -50,10 +51,13 @@ While a legacy system decides, its locks are not in the log, and so not in the a
 		seen := uint64(0)
 		return a.printAudit(func(yield func(*lockcluster.AuditRecord, error) bool) {
 			for r, err := range c.Audit(ctx, filter) {
-				switch {
-				case err != nil && ctx.Err() != nil:
-					return // Ctrl-C
-				case err != nil && seen > 0:
+				if err != nil && ctx.Err() != nil {
+					if filter.Follow && hangup(ctx) == nil {
+						return // Ctrl-C
+					}
+					err = fmt.Errorf("the output is incomplete: %w", context.Cause(ctx))
+				}
+				if err != nil && seen > 0 {
 					err = interrupted(err, seen)
 				}
 				seen = r.Index

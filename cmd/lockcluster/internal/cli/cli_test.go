@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/lockcluster/lockcluster/internal/testutil"
 	"github.com/lockcluster/lockcluster/migration/controller"
 )
 
@@ -191,7 +192,7 @@ func TestUsage(t *testing.T) {
 		{line: "config set enhanced-locking.enabled", want: "want NAME=VALUE"},
 		{line: "config set enhanced-locking.migration.mode=purple", want: "want legacy"},
 		{line: "config set enhanced-locking.migration.mode=shadow enhanced-locking.migration.traffic-percentage=10", want: "the mode is shadow"},
-		{line: "config set enhanced-locking.retries=true", want: "not available in this version"},
+		{line: "config set feature-flags.redis-backend=true", want: "not available in this version"},
 		{line: "locks validate --from x", want: "boltdb:FILE"},
 		{line: "migration status now", want: `unexpected "now"`},
 		{line: "migration stauts", want: `did you mean "status"?`},
@@ -220,6 +221,7 @@ func TestWithoutCluster(t *testing.T) {
 // Without any node every command fails in words within the time that was given,
 // and early if nothing listens at any address.
 func TestUnreachable(t *testing.T) {
+	testutil.Long(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes connections and says nothing
 	if err != nil {
 		t.Fatal(err)
@@ -272,6 +274,7 @@ func TestNameThatDoesNotExist(t *testing.T) {
 // A command that only asks ends within --timeout, also where something answers that
 // is no node, and then says so.
 func TestTimeoutIsForAll(t *testing.T) {
+	testutil.Long(t)
 	page := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(page.Close)
 	const timeout = 10 * time.Second // and who waits that long for two things takes twice as long

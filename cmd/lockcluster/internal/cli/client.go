@@ -49,21 +49,23 @@ type clientFlags struct {
 	// atGate marks a command whose timeout is how long requests may wait at the closed gate. The environment
 	// says how long to wait for answers, which is something else.
 	atGate bool
+	// exact marks a command that reads stored values unchanged.
+	exact bool
 }
 
 func (a *app) addClientFlags(fs *pflag.FlagSet, f *clientFlags) {
 	fs.StringSliceVar(&f.endpoints, "endpoints", defaultEndpoints(),
 		"gRPC `addresses` of nodes; one is enough ("+endpointsEnv+")")
-	fs.DurationVar(&f.timeout, "timeout", clientTimeout, "how long to wait for an answer ("+timeoutEnv+")")
+	fs.DurationVar(&f.timeout, "timeout", clientTimeout, "request timeout ("+timeoutEnv+")")
 	addKeyFlag(fs, &f.clusterKey)
-	fs.StringVar(&f.token, "token-file", "", "`file` with the token of the user that you are ("+tokenFileEnv+")")
-	fs.StringVar(&f.ca, "ca-file", "", "`file` with the certificates by which to know the nodes, from \"lockcluster tls ca\" ("+caFileEnv+")")
+	fs.StringVar(&f.token, "token-file", "", "`file` with the token to authenticate with ("+tokenFileEnv+")")
+	fs.StringVar(&f.ca, "ca-file", "", "`file` with the CA certificates that verify the nodes, from \"lockcluster tls ca\" ("+caFileEnv+")")
 	f.set = fs.Changed
 }
 
 // addKeyFlag adds the flag that names the cluster key.
 func addKeyFlag(fs *pflag.FlagSet, file *string) {
-	fs.StringVar(file, "cluster-key-file", "", "`file` with the cluster key: whoever has it may do everything ("+keyFileEnv+")")
+	fs.StringVar(file, "cluster-key-file", "", "`file` with the cluster key, which grants full access ("+keyFileEnv+")")
 }
 
 // defaultEndpoints are where a node or "lockcluster dev" listens on this machine if it was
@@ -122,7 +124,7 @@ func (a *app) dial(ctx context.Context, f *clientFlags) (*connection, error) {
 	if terminal(a.Err) {
 		refused = 0 // a person sees the countdown, and may end it
 	}
-	cfg := client.Config{Endpoints: f.endpoints, Timeout: f.timeout, RefusedTimeout: refused}
+	cfg := client.Config{Endpoints: f.endpoints, Timeout: f.timeout, RefusedTimeout: refused, ExactValues: f.exact}
 	if err := f.identify(&cfg); err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 func (a *app) clusterCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "cluster",
-		Short: "Look at the cluster and change it",
+		Short: "Inspect and manage the cluster",
 	}, a.clusterStatusCommand(), a.clusterMembersCommand(), a.clusterAddCommand(), a.clusterRemoveCommand(),
 		a.clusterTransferCommand(), a.clusterRecoverCommand(), a.clusterSwitchCommand(), a.clusterModeCommand(), a.clusterFeatureCommand(), a.snapshotCommand())
 }
@@ -26,10 +26,9 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 	return a.clientCommand(&cobra.Command{
 		Use:        "status",
 		SuggestFor: []string{"health"},
-		Short:      "Show who leads and how every node is",
-		Long: `status shows the cluster as the leader sees it, which asks all other nodes.
-Without a leader, or if it does not answer, it shows what another node sees and
-says so; without a leader the exit code is 1.`,
+		Short:      "Show the leader and the health of every node",
+		Long: `status shows the leader's view of all nodes. If there is no leader or it does not
+respond, it shows another node's view and says so. Without a leader the exit code is 1.`,
 		Args: args(0, 0),
 	}, func(ctx context.Context, c *connection, _ []string) error {
 		s, err := c.status(ctx)
@@ -175,16 +174,12 @@ func (a *app) clusterAddCommand() *cobra.Command {
 	return a.clientCommand(&cobra.Command{
 		Use:   "add ID HOST:PORT",
 		Short: "Add a node, or change a node's address",
-		Long: `add makes a node a member, by its id and its raft address. It begins as a
-non-voter and becomes a voter by itself when it has caught up.
+		Long: `add adds a node by its ID and Raft address. It joins as a non-voter and is promoted
+when it has caught up. "lockcluster server --join" with a new data directory does
+the same, and needs no add.
 
-It is not needed before "lockcluster server --join", which does the same: use
---join alone, with a new data directory.
-
-The id of a member changes its raft address. Start the node at the new address
-first, with its data directory and without --initial-cluster.
-
-A node id is used once: a node that lost its disk comes back under a new id.`,
+With the ID of an existing member, add changes its Raft address. First start the node
+at the new address, with its data directory and without --initial-cluster.`,
 		Example: "  lockcluster cluster add n4 10.0.0.4:7000",
 		Args:    args(2, 2),
 	}, func(ctx context.Context, c *connection, words []string) error {
@@ -208,10 +203,9 @@ A node id is used once: a node that lost its disk comes back under a new id.`,
 func (a *app) clusterRemoveCommand() *cobra.Command {
 	return a.clientCommand(&cobra.Command{
 		Use:   "remove ID",
-		Short: "Remove a node for good",
-		Long: `remove takes a node out of the cluster; its process stops by itself some seconds
-later, and its id cannot come back. Refused when the rest would have no reachable
-majority.`,
+		Short: "Remove a node permanently",
+		Long: `remove removes a node from the cluster. Its process exits a few seconds later, and
+its ID cannot be reused. It is refused if the remaining nodes would lose quorum.`,
 		Example: "  lockcluster cluster remove n4",
 		Args:    args(1, 1),
 	}, func(ctx context.Context, c *connection, words []string) error {
@@ -229,9 +223,9 @@ majority.`,
 func (a *app) clusterTransferCommand() *cobra.Command {
 	return a.clientCommand(&cobra.Command{
 		Use:   "transfer-leader [ID]",
-		Short: "Hand leadership to another voter",
-		Long: `transfer-leader hands leadership to the given voter, or to the one that is
-furthest ahead, and answers when that one leads.`,
+		Short: "Transfer leadership to another voter",
+		Long: `transfer-leader transfers leadership to the given voter, or to the most up-to-date
+one, and returns when that node leads.`,
 		Example: "  lockcluster cluster transfer-leader n2",
 		Args:    args(0, 1),
 	}, func(ctx context.Context, c *connection, words []string) error {

@@ -24,7 +24,7 @@ type featureView struct {
 func (a *app) clusterFeatureCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "feature",
-		Short: "List the feature flags, and turn them on and off",
+		Short: "List, enable and disable feature flags",
 		Long: `feature is short for "config set enhanced-locking.feature-flags.NAME=true|false".
 Only what this version has is listed.`,
 	}, a.featureListCommand(), a.featureSetCommand("enable", true), a.featureSetCommand("disable", false))

@@ -19,25 +19,24 @@ func (a *app) clusterSwitchCommand() *cobra.Command {
 	var req lockcluster.SwitchRequest
 	cmd := &cobra.Command{
 		Use:   "switch enhanced|legacy",
-		Short: "Make one lock system the one that decides, everywhere at once",
-		Long: `switch moves all locks, pull statuses and command locks of the attached namespace
-to the other system, on all nodes at one moment. Requests wait meanwhile; they do
-not fail. Either it happens as a whole, or nothing has changed.
+		Short: "Cut over to the other lock system, or roll back",
+		Long: `switch moves all locks, pull statuses and command locks of the attached namespace to
+the other system, atomically and on all nodes. Requests pause meanwhile; they do not
+fail. Afterwards the mode is blue-green.
 
 A switch to the enhanced system is refused while
-- what is set under enhanced-locking.migration.switch-criteria is not met,
-- in mode shadow there is a divergence that nobody has explained,
-- too many operations of the enhanced system fail, or are slow (the health check), or
-- the legacy system has records that cannot be read, and would stay behind.
---force leaves all of that out. Except in mode legacy, where the cluster has no
-copy, it also goes on without a legacy system that does not answer for some
-seconds: locks that were taken last may be lost then. It is refused while an
-Atlantis has the file open, which would go on deciding. The way back asks for none
-of it, only for a legacy system that can be used and has been kept up to date. The
-mode is blue-green afterwards.
+  - enhanced-locking.migration.switch-criteria are not met,
+  - shadow mode has an unexplained divergence,
+  - the enhanced system fails the health check (errors or latency), or
+  - the legacy system has unreadable records, which would be left behind.
 
---timeout bounds how long requests may wait; when it is over the switch is given
-up. --dry-run shows what would be asked for, and changes nothing.`,
+--force skips these checks. Except in mode legacy, where the cluster has no copy, it
+also proceeds if the legacy system is unreachable for some seconds: the newest locks
+may then be lost. It is still refused while an Atlantis has the BoltDB file open.
+A rollback needs only a legacy system that is usable and up to date.
+
+The switch is aborted after --timeout. --dry-run shows the checks and changes nothing.
+For the enhanced system it also prints an advisory pre-flight checklist.`,
 		Example: "  lockcluster cluster switch enhanced --reason 'maintenance window'\n  lockcluster cluster switch legacy",
 		Args:    args(1, 1),
 	}
@@ -47,6 +46,9 @@ up. --dry-run shows what would be asked for, and changes nothing.`,
 		}
 		req.To, req.Timeout = words[0], where.timeout
 		res, err := c.Switch(ctx, req)
+		if to, _ := lockcluster.ParseSystem(req.To); req.DryRun && to == lockcluster.SystemEnhanced {
+			return a.printDryRun(ctx, c, &res, err)
+		}
 		if err != nil {
 			return err
 		}
@@ -55,9 +57,9 @@ up. --dry-run shows what would be asked for, and changes nothing.`,
 	cmd.RunE = a.withPatience(&where, run)
 	fs := cmd.Flags()
 	a.addGateFlags(fs, &where)
-	fs.StringVar(&req.Reason, "reason", "", "`text` for the others: why")
+	fs.StringVar(&req.Reason, "reason", "", "`text` that explains the change to other operators")
 	fs.BoolVar(&req.DryRun, "dry-run", false, "show what would be checked; change nothing")
-	fs.BoolVar(&req.Force, "force", false, "leave out criteria and health check; leave behind records that cannot be read, or a legacy system that cannot be reached")
+	fs.BoolVar(&req.Force, "force", false, "skip the criteria and health check; leave behind unreadable records or an unreachable legacy system")
 	return cmd
 }
 
@@ -86,27 +88,26 @@ func (a *app) clusterModeCommand() *cobra.Command {
 	var percentage uint32
 	cmd := &cobra.Command{
 		Use:   "mode [enhanced|legacy|shadow|gradual|blue-green]",
-		Short: "Show or change how the two lock systems share the work",
-		Long: `mode without a word shows the mode. With one it changes it:
+		Short: "Show or change the migration mode",
+		Long: `mode shows the migration mode, or changes it:
 
-  legacy      the legacy system decides, the enhanced one is left alone
-  shadow      the legacy system decides, the enhanced one does everything after
-              the fact, and the answers are compared
-  gradual     each lock has its system, chosen while it is free: by --canary, or
-              by a share of the keys (--percentage)
-  blue-green  what decides goes on deciding, and the other system holds a mirror
-  enhanced    the legacy system is let go; only after a switch to enhanced
+  legacy      the legacy system is active; the enhanced one is not used
+  shadow      the legacy system is active; the enhanced one replays each
+              operation, and the results are compared
+  gradual     each lock is assigned to a system while it is free, by --canary
+              or --percentage
+  blue-green  the active system stays active, and the other one mirrors it
+  enhanced    the legacy system is detached; only after a switch to enhanced
 
-A cluster that has no legacy system yet gets that of the node which is asked
-(server --legacy-boltdb or --legacy-redis). Then say whose locks count with
---authority; --dry-run shows what would be lost.
+A cluster without a legacy system attaches that of the node it is reached through
+(server --legacy-boltdb or --legacy-redis). --authority then selects whose locks
+are kept; --dry-run shows what would be lost.
 
-If another store is found in the place of the attached one, or it was emptied,
-nothing is decided with it. The right one is taken by itself when it is back. To
-accept what is there, give the present mode and --authority: legacy takes it as
-it is, enhanced writes the cluster's copy into it (not in mode legacy). The same
-accepts a copy of the file on another node (server --legacy-boltdb) if the node
-that has the attached one is lost.`,
+If the attached store was replaced or emptied, the cluster stops using it until the
+original is back. To accept the new store, give the current mode and --authority:
+legacy keeps its contents, enhanced overwrites them with the cluster's copy (not in
+mode legacy). If the node with the BoltDB file is lost, the same command accepts a
+copy of the file on another node (server --legacy-boltdb).`,
 		Example: "  lockcluster cluster mode shadow\n  lockcluster cluster mode gradual --percentage 10 --canary '[{workspace: staging}]'\n" +
 			"  lockcluster cluster mode blue-green --authority enhanced --dry-run",
 		Args: args(0, 1),
@@ -143,10 +144,10 @@ that has the attached one is lost.`,
 	a.addGateFlags(fs, &where)
 	fs.Uint32Var(&percentage, "percentage", 0, "gradual: share of the keys that go to the enhanced system, 0 to 100")
 	fs.StringVar(&canary, "canary", "", "gradual: `rules` that send locks to the enhanced system: [{project-name: x}, {workspace: y}, {user-group: z}]")
-	fs.StringVar(&req.Authority, "authority", "", "whose locks count when a legacy system is attached, or another store is accepted: enhanced or legacy")
-	fs.StringVar(&req.Reason, "reason", "", "`text` for the others: why")
+	fs.StringVar(&req.Authority, "authority", "", "whose locks are kept when a legacy store is attached or replaced: enhanced or legacy")
+	fs.StringVar(&req.Reason, "reason", "", "`text` that explains the change to other operators")
 	fs.BoolVar(&req.DryRun, "dry-run", false, "show what would be changed; change nothing")
-	fs.BoolVar(&req.Force, "force", false, "lose the records of the system that does not count")
+	fs.BoolVar(&req.Force, "force", false, "discard the records of the other system")
 	return cmd
 }
 
@@ -231,7 +232,7 @@ func modeTable(w io.Writer, r *lockcluster.ModeResult) {
 func (a *app) addGateFlags(fs *pflag.FlagSet, f *clientFlags) {
 	a.addClientFlags(fs, f)
 	timeout := fs.Lookup("timeout")
-	timeout.Usage, timeout.DefValue = "how long requests may wait at the closed gate", controller.ChangeTimeout.String()
+	timeout.Usage, timeout.DefValue = "how long requests may be paused", controller.ChangeTimeout.String()
 	f.timeout, f.atGate = controller.ChangeTimeout, true
 }
 

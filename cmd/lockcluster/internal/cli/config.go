@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -11,39 +13,50 @@ import (
 	"github.com/lockcluster/lockcluster/cmd/lockcluster/internal/config"
 	"github.com/lockcluster/lockcluster/cmd/lockcluster/internal/node"
 	"github.com/lockcluster/lockcluster/compat/bridge"
+	"github.com/lockcluster/lockcluster/migration/controller"
 )
 
 func (a *app) configCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "config",
-		Short: "See, change and check the settings",
+		Short: "Show, change and validate settings",
 	}, a.configGetCommand(), a.configSetCommand(), a.configValidateCommand(), a.configMappingCommand())
 }
 
 func (a *app) configValidateCommand() *cobra.Command {
-	onlyLocks := false
+	onlyLocks, where := false, clientFlags{}
 	cmd := &cobra.Command{
-		Use:   "validate FILE",
-		Short: "Check a configuration file",
-		Long: `validate reads the YAML file of a node, with the blocks "locks" and
-"enhanced-locking", and reports everything that is wrong with it by file, line
-and key: unknown names, with the nearest known one, impossible values, and
-settings that contradict each other. It asks no cluster and changes nothing. A
-file with node-id and data-dir is checked as by the start of that node, so do it
-on its machine: the files that it names are read.
+		Use:   "validate [FILE]",
+		Short: "Check a configuration file, or the running configuration",
+		Long: `validate checks a node's YAML file, including the blocks "locks" and
+"enhanced-locking", and reports unknown keys, invalid values and conflicts by line.
+It works offline and changes nothing. A file with node-id and data-dir gets the
+node's startup checks, which read the files it names: run it on that machine.
 
-Exit codes: 0 the file is valid · 2 it is not.`,
-		Example: `  lockcluster config validate --enhanced-locking lockcluster.yaml`,
-		Args:    args(1, 1),
-		RunE:    func(_ *cobra.Command, words []string) error { return a.configValidate(words[0], onlyLocks) },
+With --enhanced-locking and no FILE it checks the settings of the running cluster.
+
+Exit codes: 0 valid · 1 cluster unreachable · 2 invalid.`,
+		Example: `  lockcluster config validate --enhanced-locking lockcluster.yaml
+  lockcluster config validate --enhanced-locking`,
+		Args: args(0, 1),
+		RunE: func(cmd *cobra.Command, words []string) error {
+			switch {
+			case len(words) == 1:
+				return a.configValidate(words[0], onlyLocks)
+			case onlyLocks:
+				return a.call(cmd.Context(), &where, 0, a.validateRunning)
+			}
+			return usagef("FILE is missing: name one, or check the running cluster with --enhanced-locking")
+		},
 	}
 	cmd.Flags().BoolVar(&onlyLocks, "enhanced-locking", false, `check the blocks "locks" and "enhanced-locking" only, not the node's own settings`)
+	a.addClientFlags(cmd.Flags(), &where)
 	return cmd
 }
 
 // validation is what "config validate" found.
 type validation struct {
-	File     string            `json:"file"`
+	File     string            `json:"file"` // empty: the running configuration
 	Valid    bool              `json:"valid"`
 	Problems bridge.Problems   `json:"problems"`
 	Settings map[string]string `json:"settings"`
@@ -63,10 +76,45 @@ func (a *app) configValidate(file string, onlyLocks bool) error {
 	if err != nil {
 		return usagef("%w", err)
 	}
-	values, site, problems := checked.Node.Settings, checked.Site, checked.Problems
-	answer := validation{NodeSettings: checked.Given, Missing: checked.Missing, File: file, Valid: len(problems) == 0, Problems: problems, Settings: values.Settings(), Why: []string{}, values: values}
+	values := checked.Node.Settings
+	return a.printValidation(validation{
+		NodeSettings: checked.Given, Missing: checked.Missing, File: file, Problems: checked.Problems, Settings: values.Settings(), values: values,
+	}, checked.Site)
+}
+
+// validateRunning checks the replicated settings against the legacy system that is attached.
+func (a *app) validateRunning(ctx context.Context, c *connection) error {
+	settings, status, err := c.running(ctx)
+	if err != nil {
+		return err
+	}
+	site := bridge.Site{Legacy: status.Legacy.Kind}
+	answer := validation{Settings: settings}
+	answer.values, _ = bridge.FromSettings(settings) // the answer's notes name those left out
+	if err := bridge.Check(answer.values, site); err != nil && !errors.As(err, &answer.Problems) {
+		return err
+	}
+	return a.printValidation(answer, site)
+}
+
+// running returns the cluster's settings and the status of its migration.
+func (c *connection) running(ctx context.Context) (map[string]string, controller.Status, error) {
+	settings, err := c.Settings(ctx)
+	if err != nil {
+		return nil, controller.Status{}, err
+	}
+	if settings == nil {
+		settings = map[string]string{} // {} in JSON
+	}
+	status, err := c.migrationStatus(ctx)
+	return settings, status, err
+}
+
+// printValidation completes and prints the answer; with problems the exit code is 2.
+func (a *app) printValidation(answer validation, site bridge.Site) error {
+	answer.Valid, answer.Why = len(answer.Problems) == 0, []string{}
 	if answer.Valid {
-		plan := bridge.Effective(values.Settings(), site)
+		plan := bridge.Effective(answer.Settings, site)
 		answer.Mode, answer.Active, answer.Why = plan.Mode.String(), plan.Active.String(), plan.Why
 		answer.Problems = bridge.Problems{}
 	}
@@ -79,7 +127,7 @@ func (a *app) configValidate(file string, onlyLocks bool) error {
 		}
 		return silent(exitUsage)
 	}
-	return usagef("%w", problems)
+	return usagef("%w", answer.Problems)
 }
 
 func validationTable(w io.Writer, v *validation) {
@@ -87,7 +135,7 @@ func validationTable(w io.Writer, v *validation) {
 	if v.NodeSettings > 0 {
 		count = fmt.Sprintf("%d settings of the node, %d of its locks", v.NodeSettings, len(v.Settings))
 	}
-	say(w, "%s is valid: %s\n", visible(v.File), count)
+	say(w, "%s is valid: %s\n", visible(cmp.Or(v.File, "the running configuration")), count)
 	if len(v.Missing) > 0 && v.NodeSettings > 0 {
 		say(w, "  without %s it was not checked how the node's settings go together; a start wants them as flags or environment variables\n",
 			strings.Join(v.Missing, " and "))
@@ -102,7 +150,7 @@ func validationTable(w io.Writer, v *validation) {
 	t := newTable(w, "SETTING", "VALUE", "WHERE")
 	for _, row := range bridge.Mapping(v.values) {
 		if row.Source != bridge.SourceDefault {
-			t.row(row.Setting, row.Value, row.Place)
+			t.row(row.Setting, row.Value, cmp.Or(row.Place, string(row.Source)))
 		}
 	}
 	t.flush()
@@ -118,27 +166,23 @@ func (a *app) configMappingCommand() *cobra.Command {
 	f := mappingFlags{}
 	cmd := &cobra.Command{
 		Use:   "mapping",
-		Short: "Show every setting, its names, its value and what it is here",
-		Long: `mapping shows every setting that an Atlantis with enhanced locking was
-promised: what it is called here, what it is set to and by what, and whether it
-can be changed while the cluster runs. The flag of a setting is its name with
-"-" for ".", its environment variable ATLANTIS_ and the name in capitals with "_"
-for both (and ATLANTIS_LOCK_TIMEOUT, ATLANTIS_LOCK_RETRIES); "-o json" lists all
-names.
+		Short: "List every setting with its value and meaning",
+		Long: `mapping lists every enhanced-locking setting with its value, its source, its meaning,
+and whether it can change at runtime. A setting's flag is its name with "-" for ".".
+Its environment variable is ATLANTIS_ and the name in capitals with "_" for both
+(and ATLANTIS_LOCK_TIMEOUT, ATLANTIS_LOCK_RETRIES); "-o json" lists all names.
 
-Settings that can be changed live belong to the cluster. A new cluster takes them
-from the flags, environment and files of its nodes. One that is in use keeps its
-own, whatever a node is started with: change them with "lockcluster config set".
-
-A flag wins over the environment, that over the file, the file over the default.`,
+Live settings are replicated. A new cluster initializes them from its nodes' flags,
+environment and files, in that order of precedence. After that only
+"lockcluster config set" changes them.`,
 		Example: `  lockcluster config mapping --config lockcluster.yaml`,
 		Args:    args(0, 0),
 		RunE:    func(cmd *cobra.Command, _ []string) error { return a.configMapping(cmd.Context(), &f) },
 	}
 	fs := cmd.Flags()
 	fs.SortFlags = false
-	fs.StringVar(&f.file, "config", "", "YAML `file` whose settings count (LOCKCLUSTER_CONFIG)")
-	fs.BoolVar(&f.offline, "offline", false, "ask no cluster")
+	fs.StringVar(&f.file, "config", "", "YAML configuration `file` (LOCKCLUSTER_CONFIG)")
+	fs.BoolVar(&f.offline, "offline", false, "do not contact the cluster")
 	a.addClientFlags(fs, &f.client)
 	return cmd
 }

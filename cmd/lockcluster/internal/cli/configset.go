@@ -19,8 +19,8 @@ func (a *app) configGetCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get [NAME...]",
 		Short: "Show the cluster's settings",
-		Long: `get shows the settings that are the same on every node: those that were set,
-or those that are named. "config mapping" shows all of them with their meaning.`,
+		Long: `get shows replicated settings: the named ones, or all that are set.
+"config mapping" lists every setting with its meaning.`,
 		Example: `  lockcluster config get
   lockcluster config get enhanced-locking.migration.mode`,
 		RunE: func(cmd *cobra.Command, words []string) error { return a.configGet(cmd.Context(), &f, words) },
@@ -79,13 +79,11 @@ func (a *app) configSetCommand() *cobra.Command {
 	f := clientFlags{}
 	cmd := &cobra.Command{
 		Use:   "set NAME=VALUE [NAME=VALUE...]",
-		Short: "Change settings of the whole cluster, at once",
-		Long: `set changes settings on every node at once, without a restart: all of those
-given, or none. An empty value is the way back to the default. What the change
-means is checked first: a contradiction with another setting is refused.
+		Short: "Change settings on all nodes",
+		Long: `set changes settings atomically on all nodes, without a restart. An empty value
+restores the default. Conflicting settings are refused.
 
-"config set enhanced-locking.enabled=false" sends everything back to the legacy
-system.`,
+"config set enhanced-locking.enabled=false" rolls back to the legacy system.`,
 		Example: `  lockcluster config set enhanced-locking.migration.mode=shadow
   lockcluster config set enhanced-locking.migration.mode=gradual enhanced-locking.migration.traffic-percentage=10`,
 		Args: func(cmd *cobra.Command, words []string) error { return args(1, max(1, len(words)))(cmd, words) },

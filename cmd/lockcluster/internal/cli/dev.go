@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -34,14 +33,15 @@ func (a *app) devCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a whole cluster on this machine",
-		Long: `dev starts the nodes of a cluster as separate processes on this machine, waits
-until they serve, says what to type next, starts a node again that ends, and
-stops them all on Ctrl-C. Node i (from 1) listens on 127.0.0.1, with P the base port: Raft on P+i, gRPC on P+100+i,
-HTTP on P+200+i, the Redis protocol on P+300+i.
+		Long: `dev runs a local cluster, one process per node, until Ctrl-C. It restarts a node
+that exits. With base port P, node i (from 1) listens on 127.0.0.1: Raft on P+i,
+gRPC on P+100+i, HTTP on P+200+i and Redis on P+300+i.
 
-Without --data-dir the data is removed at the end. With it, DIR/<id>/ holds the
-data of node <id>, its process id (pid) and what it logs (log); the next start on
-DIR finds every lock again.`,
+Without --data-dir the data is deleted on exit. With it, DIR/<id>/ holds each node's
+data, process ID (pid) and log (log), and locks survive a restart.
+
+Without --legacy-boltdb it enables the features that "locks run" needs,
+enhanced-timeouts and priority-queuing, unless they are already set.`,
 		Example: `  lockcluster dev
   lockcluster dev --data-dir ./locks --nodes 5
   lockcluster dev --secure`,
@@ -50,11 +50,11 @@ DIR finds every lock again.`,
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.IntVar(&o.Nodes, "nodes", devNodes, "how many nodes")
+	f.IntVar(&o.Nodes, "nodes", devNodes, "number of nodes")
 	f.StringVar(&o.DataDir, "data-dir", "", "directory to keep the data in; removed at the end if not given")
 	f.IntVar(&o.BasePort, "base-port", devBasePort, "`port` from which the nodes' ports are counted")
-	f.StringVar(&o.LogStore, "log-store", "wal", "how the nodes keep the Raft log: wal or boltdb")
-	f.BoolVar(&o.Secure, "secure", false, "encrypt everything and want to know who sends requests, as clusters on several machines do")
+	f.StringVar(&o.LogStore, "log-store", "wal", "Raft log store: wal or boltdb")
+	f.BoolVar(&o.Secure, "secure", false, "enable TLS and authentication, as in production")
 	f.StringVar(&o.LegacyBoltDB, "legacy-boltdb", "", "Atlantis's own `file` atlantis.db as the legacy system, served by node n1; stop that Atlantis first")
 	return cmd
 }
@@ -74,7 +74,7 @@ func (a *app) dev(ctx context.Context, o dev.Options) error {
 
 	// The first signal asks the nodes to stop, the second one kills them.
 	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	notifyStop(signals)
 	defer signal.Stop(signals)
 	runCtx, stop := context.WithCancel(ctx)
 	killCtx, kill := context.WithCancel(context.WithoutCancel(ctx))
@@ -172,10 +172,36 @@ func (a *app) claimLegacy(ctx context.Context, o dev.Options, dir string) error 
 	}
 }
 
+// enableDevFeatures turns on sessions and queues, unless an earlier run has set them. A legacy system has neither.
+func (a *app) enableDevFeatures(ctx context.Context, o dev.Options, dir string) error {
+	if o.LegacyBoltDB != "" {
+		return nil
+	}
+	c, err := a.dialDev(ctx, o, dir, dev.GRPCAddrs(o.BasePort, o.Nodes))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = c.Close() }()
+	settings, err := c.Settings(ctx)
+	changes := map[string]string{}
+	for _, f := range []lockcluster.Feature{lockcluster.FeatureTimeouts, lockcluster.FeaturePriorities} {
+		if settings[f.Setting()] == "" {
+			changes[f.Setting()] = "true"
+		}
+	}
+	if err == nil && len(changes) > 0 {
+		_, err = c.SetSettings(ctx, changes, "lockcluster dev")
+	}
+	if err != nil {
+		return fmt.Errorf("turn on sessions and queues: %w", err)
+	}
+	return nil
+}
+
 // printDev says what runs and what to type next.
 func (a *app) printDev(ctx context.Context, o dev.Options, c *dev.Cluster) error {
 	leader := a.devLeader(ctx, o, c)
-	if err := errors.Join(a.claimLegacy(ctx, o, c.Dir), a.addDevUser(ctx, o, c.Dir)); err != nil && ctx.Err() == nil {
+	if err := errors.Join(a.claimLegacy(ctx, o, c.Dir), a.addDevUser(ctx, o, c.Dir), a.enableDevFeatures(ctx, o, c.Dir)); err != nil && ctx.Err() == nil {
 		say(a.Err, "WARNING: %v\n", err)
 	}
 	answer := struct {

@@ -24,22 +24,23 @@ var exitTable = []struct {
 	meaning string
 	when    []string
 }{
-	{exitDone, "done", []string{"what was asked for is so, now or before already (but the release of a KEY needs a lock that is held)"}},
+	{exitDone, "done", []string{"success, or already in the requested state (but releasing a KEY that is not held fails)"}},
 	{exitFailure, "failed", []string{
-		"no node answers, or there is no leader",
-		"the cluster refuses it as things stand: a rule, a criterion, a setting that contradicts those it has",
-		"what is named is not there: a lock that nobody holds, a node that is no member",
-		"a file, a Redis or an old store cannot be read or written (import --follow: not within --wait)",
+		"no node is reachable, or there is no leader",
+		"the cluster refuses the request: a rule, an unmet criterion or a conflicting setting",
+		"not found: a lock that is not held, a node that is not a member",
+		"a file, a Redis or a legacy store cannot be read or written (import --follow: not within --wait)",
 	}},
 	{exitUsage, "wrong usage", []string{
 		"an unknown command, flag, setting, mode or name of a feature",
-		"a value that could never be, or two that could never be together",
-		"a node's settings (flags, environment, configuration file) with one of these, or naming a file that is not there (an old store may be away)",
+		"an invalid value, or two conflicting values",
+		"either of these in a node's settings, or a missing file that they name (except a legacy store)",
 		"never anything that depends on the cluster; nothing was changed",
 	}},
-	{exitRefused, "a person has to look", []string{
+	{exitRefused, "needs attention", []string{
 		"locks acquire, release, extend: another holds the lock",
 		"locks acquire --wait, ticket: the wait has ended without the lock, or not ended yet",
+		"locks run: the lock was not acquired, or was lost (otherwise the code is its command's)",
 		"locks watch: events were missed",
 		"import, export: records were left out, the rest is done",
 		"locks validate: errors · migration compare: differences · tls check: a node that does not use the keys",

@@ -35,7 +35,7 @@ func TestExitCodeOfErrors(t *testing.T) {
 
 // The documents and the help have the same table of exit codes.
 func TestExitCodesAreDocumented(t *testing.T) {
-	b, err := os.ReadFile("../../../../docs/OPERATIONS.md")
+	b, err := os.ReadFile("../../../../docs/operations/exit-codes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestExitCodesAreDocumented(t *testing.T) {
 	for _, e := range exitTable {
 		row := fmt.Sprintf("| %d | %s | %s |", e.code, e.meaning, strings.Join(e.when, "; "))
 		if !strings.Contains(string(b), row) {
-			t.Errorf("docs/OPERATIONS.md lacks the row\n%s", row)
+			t.Errorf("docs/operations/exit-codes.md lacks the row\n%s", row)
 		}
 		for _, when := range e.when {
 			if !strings.Contains(help, when) {

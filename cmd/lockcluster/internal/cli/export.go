@@ -31,20 +31,19 @@ func (a *app) exportCommand() *cobra.Command {
 	f := exportFlags{client: clientFlags{long: true}}
 	cmd := &cobra.Command{
 		Use:   "export --to boltdb:FILE",
-		Short: "Write the locks to an atlantis.db",
+		Short: "Export locks to an atlantis.db",
 		Long: `export writes the locks, pull statuses and command locks of a namespace to a new
-atlantis.db, which an Atlantis opens as its own. FILE appears when it is complete,
-on disk and read back. It holds the credentials that Atlantis stores in its locks:
-it is readable by you only, so give it to Atlantis's user.
+atlantis.db. FILE appears only when it is complete, on disk and verified. It contains
+the credentials that Atlantis stores in its locks, so only you can read it: chown it
+to Atlantis's user.
 
-With --offline it asks no cluster but reads the data directory of one stopped node,
-and changes nothing there. Export from every node that is left and use the file with
-the highest term, and then the highest log index: if a majority of the nodes is left,
-it has all that was acknowledged. Its last log entries may never have been committed;
-nobody was told that they were. While a legacy system decides this is refused: its own
+--offline reads the data directory of one stopped node, without changing it. Export
+from every surviving node and use the file with the highest term, then the highest log
+index. If a majority survives, that file has every acknowledged change, and possibly
+unacknowledged ones. --offline is refused while a legacy system is active: its own
 store has the locks.
 
-What an atlantis.db cannot hold is listed, and the exit code is 3.`,
+Records that an atlantis.db cannot hold are listed, and the exit code is 3.`,
 		Example: `  lockcluster export --to boltdb:/var/lib/atlantis/atlantis.db
   lockcluster export --to boltdb:atlantis.db --offline --data-dir /var/lib/lockcluster`,
 		Args: args(0, 0),
@@ -54,7 +53,7 @@ What an atlantis.db cannot hold is listed, and the exit code is 3.`,
 	fs.SortFlags = false
 	fs.StringVar(&f.to, "to", "", "what to write: boltdb:`FILE`")
 	addNamespace(fs, &f.namespace)
-	fs.BoolVar(&f.overwrite, "overwrite", false, "replace FILE if it is there and no Atlantis has it open")
+	fs.BoolVar(&f.overwrite, "overwrite", false, "replace an existing FILE, unless an Atlantis has it open")
 	fs.BoolVar(&f.offline, "offline", false, "read the data of a stopped node instead of a running cluster; needs --data-dir")
 	fs.StringVar(&f.dataDir, "data-dir", "", "data `directory` of the stopped node")
 	a.addClientFlags(fs, &f.client)

@@ -45,6 +45,9 @@ func (a *app) follow(ctx context.Context, c *connection, from migration.Origin, 
 	if err := a.printText(stats, "%s\n", followLine(&stats)); err != nil {
 		return err
 	}
+	if err := hangup(ctx); err != nil {
+		return fmt.Errorf("%s is no longer followed: %w", from, err)
+	}
 	if !stats.InSync {
 		why := "they are not copied yet"
 		if stats.LastError != "" {

@@ -21,8 +21,8 @@ import (
 type actorFlags struct{ user, reason string }
 
 func (f *actorFlags) add(fs *pflag.FlagSet, when string) {
-	fs.StringVar(&f.reason, "reason", "", when+"`text` that says why, for the events")
-	fs.StringVar(&f.user, "user", "", when+"`name` of who does it (default the user of this machine)")
+	fs.StringVar(&f.reason, "reason", "", when+"`text` recorded as the reason")
+	fs.StringVar(&f.user, "user", "", when+"`name` recorded as the actor (default the local user)")
 }
 
 // need returns who does it; the reason must be given.
@@ -49,11 +49,11 @@ func (a *app) locksForceReleaseCommand() *cobra.Command {
 	var by actorFlags
 	cmd := &cobra.Command{
 		Use:   "force-release KEY --reason TEXT",
-		Short: "Take a lock from whoever holds it",
-		Long: `force-release frees a lock whoever holds it, and records who did it and why as an event.
-The next in the queue gets the lock at once. Whoever held it may still be at work: look
-before you do this. While Atlantis's own store decides about locks, use "locks release
---force", which records nobody.`,
+		Short: "Release a lock regardless of its holder",
+		Long: `force-release releases a lock regardless of its holder, and records the user and reason
+as an event. The next waiter gets the lock immediately. Check first that the holder has
+stopped working. While a legacy system is active, use "locks release --force", which
+records no user.`,
 		Example: `  lockcluster locks force-release acme/infra/./default/ --reason "the runner died"`,
 		Args:    args(1, 1),
 	}
@@ -134,8 +134,8 @@ func (a *app) locksExtendCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "extend KEY --owner ID",
 		Short: "Extend the lease of a lock",
-		Long: `extend counts the time after which a lock expires anew, with another time if --ttl is
-given. If someone else holds the lock, nothing changes and the exit code is 3.`,
+		Long: `extend renews a lock's lease, with a new TTL if --ttl is given. If another owner
+holds the lock, nothing changes and the exit code is 3.`,
 		Example: "  lockcluster locks extend acme/infra/./default/ --owner ci-42 --ttl 10m",
 		Args:    args(1, 1),
 	}

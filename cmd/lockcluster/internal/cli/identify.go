@@ -1,13 +1,10 @@
 package cli
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/lockcluster/lockcluster"
@@ -43,7 +40,7 @@ func (f *clientFlags) identify(cfg *client.Config) error {
 			cfg.TLS = certificates.UserConfig()
 		}
 	case f.ca != "":
-		b, err := os.ReadFile(filepath.Clean(f.ca))
+		b, err := userfile.ReadText(f.ca)
 		if err != nil {
 			return usagef("--ca-file: %w", userfile.Error(f.ca, err, "give the file that "+makesCA))
 		}
@@ -71,6 +68,7 @@ func (f *clientFlags) distrust(cause error) string {
 	var noTLS tls.RecordHeaderError
 	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError
+	var invalid x509.CertificateInvalidError
 	nodes := "the nodes at " + strings.Join(f.endpoints, ", ")
 	isOther := errors.As(cause, &unknown) || errors.Is(cause, lockcluster.ErrOtherKey)
 	if errors.As(cause, &name) { // x509 looks at the name first
@@ -80,6 +78,12 @@ func (f *clientFlags) distrust(cause error) string {
 	case errors.As(cause, &noTLS):
 		return nodes + " do not encrypt: start them with --cluster-key-file, or leave out --cluster-key-file, --token-file and --ca-file " +
 			"(" + keyFileEnv + ", " + tokenFileEnv + ", " + caFileEnv + ")"
+	case errors.As(cause, &invalid) && invalid.Reason == x509.Expired:
+		return fmt.Sprintf("%s have a certificate that is valid only from %s to %s (%q): renew their --tls-cert-file, or correct this machine's clock",
+			nodes, shortTime(invalid.Cert.NotBefore), shortTime(invalid.Cert.NotAfter), invalid.Cert.Subject.CommonName)
+	case unknown.Cert != nil && !auth.IsOfClusterKey(unknown.Cert):
+		return fmt.Sprintf("%s have a certificate issued by %q, which is not trusted here: give its root certificate with --ca-file (%s), "+
+			"and include the intermediate certificates in their --tls-cert-file", nodes, unknown.Cert.Issuer.CommonName, caFileEnv)
 	case isOther && f.clusterKey != "":
 		return nodes + " have another cluster key than " + f.clusterKey + ": give theirs with --cluster-key-file (" + keyFileEnv + ")"
 	case isOther && f.ca != "":
@@ -87,8 +91,10 @@ func (f *clientFlags) distrust(cause error) string {
 			"give --ca-file (" + caFileEnv + ") with the file that " + makesCA
 	case isOther:
 		return "this machine does not know the certificates of " + nodes + ": give --ca-file (" + caFileEnv + ") with the file that " + makesCA
+	case name.Certificate != nil && len(auth.CertificateHosts(name.Certificate)) == 0:
+		return nodes + " have a certificate without a subject alternative name: reissue their --tls-cert-file with their DNS names or IP addresses"
 	case name.Certificate != nil:
-		return nodes + " have a certificate for " + visible(strings.Join(name.Certificate.DNSNames, ", ")) + ": name them so with --endpoints (" + endpointsEnv + ")"
+		return nodes + " have a certificate for " + visible(strings.Join(auth.CertificateHosts(name.Certificate), ", ")) + ": name them so with --endpoints (" + endpointsEnv + ")"
 	}
 	return nodes + " cannot be trusted: " + cause.Error()
 }
@@ -102,18 +108,11 @@ func (a *app) warnExposed(files ...string) {
 	}
 }
 
-// secretSizeMax bounds a token or a password.
-const secretSizeMax = 4 << 10
-
-// readSecret returns what is in a file, without the line break at its end. missing says what to do if there is none.
+// readSecret returns the single line in a file. missing says what to do if there is no such file.
 func readSecret(path, missing string) (string, error) {
-	b, err := os.ReadFile(filepath.Clean(path))
-	if err != nil {
-		return "", userfile.Error(path, err, missing)
+	secret, err := userfile.ReadSecret(path, missing)
+	if strings.ContainsAny(secret, "\r\n") {
+		return "", fmt.Errorf("%s has to hold one line", path)
 	}
-	b = bytes.TrimSuffix(bytes.TrimSuffix(b, []byte("\n")), []byte("\r"))
-	if len(b) == 0 || len(b) > secretSizeMax || bytes.ContainsAny(b, "\r\n") {
-		return "", fmt.Errorf("%s has to hold one line of 1 to %d bytes", path, secretSizeMax)
-	}
-	return string(b), nil
+	return secret, err
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/userfile"
 	"github.com/lockcluster/lockcluster/migration"
 )
 
@@ -43,33 +44,29 @@ func (a *app) importCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "import --from boltdb:FILE|redis://HOST",
 		SuggestFor: []string{"migrate"},
-		Short:      "Take over the locks of an Atlantis",
-		Long: `import reads an atlantis.db, also while Atlantis has it open, or the Redis of an
-Atlantis, and gives the locks, pull statuses and command locks to the cluster. The
-source is only ever read. Nothing in the cluster is overwritten, so an import may be
-stopped and repeated.
+		Short:      "Import locks from Atlantis's BoltDB or Redis",
+		Long: `import copies locks, pull statuses and command locks into the cluster, from an
+atlantis.db (even while Atlantis has it open) or from Atlantis's Redis. It never
+writes to the source or overwrites a record, so it is safe to interrupt and repeat.
 
-The cluster remembers what it has imported. An import that would bring back what was
-released in the cluster since an earlier one is refused, with a list; --again means it.
+An import that would bring back records released in the cluster since an earlier
+import is refused, with a list; --again allows it.
 
-A Redis is named by redis://[user:password@]host[:port][/db], by
-redis+cluster://host,host or by redis+sentinel://host,host/master[/db]; rediss in
-place of redis is TLS. It is read twice, until both readings agree; keys that keep
-changing are named. Without --namespace, database N comes into the namespace dbN, where
-an Atlantis with --redis-db N finds it.
+Redis URLs are redis://[user:password@]host[:port][/db], redis+cluster://host,host
+and redis+sentinel://host,host/master[/db]; use rediss for TLS. Redis is read until
+two passes agree, and keys that keep changing are reported. Without --namespace,
+database N goes to namespace dbN, where an Atlantis with --redis-db N finds it.
 
-With --backup the cluster's state is saved first. To go back to it:
+--backup saves the cluster's state first. To roll back:
 lockcluster cluster snapshot restore FILE
 
-With --follow the cluster becomes a live copy of the source: what Atlantis takes
-and frees there is taken and freed here, until Ctrl-C. The exit code is 1 if the last
-changes may be missing then. Nobody else may use the cluster meanwhile. While the source
-cannot be read, because it changes without end or does not answer, it is waited for, at
-the start and later; that is told, and ends with exit code 1 after --wait.
+--follow mirrors the source continuously until Ctrl-C; nothing else may use the
+cluster meanwhile. The exit code is 1 if the last changes may be missing. If the source
+is unreachable or never stable, import reports it, retries, and exits with 1 after --wait.
 
-What cannot be imported is reported, and the exit code is 3: records that cannot
-be read, and locks that two pull requests claim. Their bytes, which hold secrets,
-are kept in the directory --quarantine-dir, readable by you only; the report names it.`,
+Unreadable records, and locks that two pull requests claim, are reported and skipped,
+and the exit code is 3. Their bytes contain secrets; they are kept in --quarantine-dir,
+which only you can read.`,
 		Example: `  lockcluster import --from boltdb:/var/lib/atlantis/atlantis.db --dry-run
   lockcluster import --from redis://:$PASSWORD@redis:6379/0 --backup before.snap
   lockcluster import --from boltdb:/var/lib/atlantis/atlantis.db --on-conflict keep-older`,
@@ -79,17 +76,17 @@ are kept in the directory --quarantine-dir, readable by you only; the report nam
 	fs := cmd.Flags()
 	fs.SortFlags = false
 	fs.StringVar(&f.from, "from", "", "what to import: boltdb:FILE or the `URL` of a Redis")
-	fs.BoolVar(&f.dryRun, "dry-run", false, "say what the import would do, and change nothing; without a cluster, into an empty one")
+	fs.BoolVar(&f.dryRun, "dry-run", false, "show what would be imported and change nothing; without a cluster, assume an empty one")
 	fs.StringVar(&f.onConflict, "on-conflict", migration.ConflictFail.String(),
 		"when two pull requests have one lock in the source: fail (leave it out), keep-older or keep-newer")
 	addNamespace(fs, &f.namespace)
 	fs.StringVar(&f.quarantine, "quarantine-dir", quarantineDir(),
-		"`directory` to keep the bytes of records in that are not imported; made when there are any; empty: keep none")
+		"`directory` for records that are not imported, created on demand; empty: keep none")
 	fs.Lookup("quarantine-dir").DefValue = "a new one among the temporary files"
 	fs.StringVar(&f.quarantine, "quarantine", f.quarantine, "")
 	fs.Lookup("quarantine").Hidden = true // its former name; a note about that would spoil the JSON
-	fs.BoolVar(&f.follow, "follow", false, "go on until Ctrl-C: keep the cluster equal to the source, while Atlantis still uses that")
-	fs.DurationVar(&f.wait, "wait", followWait, "with --follow: how long to wait for a source that cannot be read before it ends with an error; 0: until Ctrl-C")
+	fs.BoolVar(&f.follow, "follow", false, "mirror the source until Ctrl-C, while Atlantis still uses it")
+	fs.DurationVar(&f.wait, "wait", followWait, "with --follow: timeout for an unreadable source; 0: none")
 	fs.BoolVar(&f.again, "again", false, "bring back what the cluster has released since an earlier import")
 	fs.BoolVar(&f.redact, "redact-credentials", false, "strip user names and tokens from URLs before they are stored")
 	fs.StringVar(&f.backup, "backup", "", "save the cluster's state to this `file` before anything is imported")
@@ -119,6 +116,12 @@ func (a *app) importFrom(ctx context.Context, f *importFlags) error {
 	}
 	if err := lockcluster.ValidateNamespace(f.namespace); err != nil {
 		return usagef("--namespace: %w", err)
+	}
+	if err := userfile.RejectStream(f.backup); err != nil {
+		return usagef("--backup: %w", err)
+	}
+	if err := userfile.RejectStream(f.quarantine); err != nil {
+		return usagef("--quarantine-dir: %w", err)
 	}
 	switch {
 	case f.dryRun && f.follow:

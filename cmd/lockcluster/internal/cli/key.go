@@ -95,6 +95,15 @@ func (k *keyFlags) parse(text string) (lockcluster.Key, error) {
 	return key, nil
 }
 
+// parseNew is parse for a lock that is about to be taken.
+func (k *keyFlags) parseNew(text string) (lockcluster.Key, error) {
+	key, err := k.parse(text)
+	if first, _, _ := strings.Cut(key.Repo, "/"); err == nil && (first == "." || first == "..") {
+		err = usagef("key %q is a file path: a key begins with its repository, for example acme/infra/./default/", text)
+	}
+	return key, err
+}
+
 // reading says how an ambiguous text was taken apart; empty if there is only
 // one way, or the flags say it.
 func (k *keyFlags) reading(text string, key lockcluster.Key) string {

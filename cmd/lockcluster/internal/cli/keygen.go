@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockcluster/lockcluster/auth"
+	"github.com/lockcluster/lockcluster/internal/userfile"
 )
 
 // keygenView is what keygen answers. The JSON names are a contract.
@@ -26,16 +27,15 @@ func (a *app) keygenCommand() *cobra.Command {
 	var ifMissing bool
 	cmd := &cobra.Command{
 		Use:   "keygen [FILE]",
-		Short: "Make a cluster key",
-		Long: `keygen makes the one secret of a cluster, and writes it to a new FILE that only you
-can read, or without FILE to standard output. Copy it to each node, and name it there
-with --cluster-key-file. From then on nodes and clients are encrypted, and everybody has
-to say who it is. Whoever has the key may do everything.`,
+		Short: "Generate a cluster key",
+		Long: `keygen generates the cluster key and writes it to a new FILE that only you can read,
+or to standard output. Copy it to each node and pass it as --cluster-key-file. All
+traffic is then encrypted, and all clients must authenticate. The key grants full access.`,
 		Example: `  lockcluster keygen cluster.key`,
 		Args:    args(0, 1),
 		RunE: func(_ *cobra.Command, words []string) error {
 			text := auth.NewKey().Text() + "\n"
-			if len(words) == 0 {
+			if len(words) == 0 || words[0] == userfile.Stream {
 				return a.print(keygenView{Key: strings.TrimSpace(text)}, func(w io.Writer) {
 					_, _ = io.WriteString(w, text) // say would hide it
 				})
@@ -74,7 +74,7 @@ func writeNew(path, text string) error {
 }
 
 func (a *app) tlsCommand() *cobra.Command {
-	return group(&cobra.Command{Use: "tls", Short: "Show what clients need for encrypted connections"}, a.tlsCACommand(), a.tlsCheckCommand())
+	return group(&cobra.Command{Use: "tls", Short: "Print the CA, and check a key rotation"}, a.tlsCACommand(), a.tlsCheckCommand())
 }
 
 // openKey reads the cluster key that a flag or else the environment names.
@@ -115,12 +115,11 @@ func (a *app) tlsCheckCommand() *cobra.Command {
 	var wait bool
 	cmd := &cobra.Command{
 		Use:   "check",
-		Short: "Say which keys each node uses",
-		Long: `check connects to each node with each key of the file, and says by which key the node is
-known, and which it accepts. Keys have short names, which are no secret. With --wait it
-returns when all nodes are known by the first key of the file and accept all of them, and no other: then
-the next step of an exchange of the cluster key is safe (docs/SECURITY.md). Without --wait
-the exit code is 3 if a node does not.`,
+		Short: "Show which cluster keys each node uses",
+		Long: `check connects to each node with each key in the file, and shows which key the node
+presents and which it accepts. Key names are not secret. The exit code is 3 unless all
+nodes present the first key and accept exactly the keys in the file. --wait waits for
+that; the next step of a key rotation is then safe (docs/SECURITY.md).`,
 		Example: `  lockcluster tls check --cluster-key-file cluster.key`,
 		Args:    args(0, 0),
 		RunE: a.withClient(&where, func(ctx context.Context, c *connection, _ []string) error {
@@ -209,26 +208,36 @@ func (v *tlsCheckView) probe(ctx context.Context, certificates *auth.Certificate
 
 func (a *app) tlsCACommand() *cobra.Command {
 	var file string
+	var names []string
 	cmd := &cobra.Command{
 		Use:   "ca",
-		Short: "Print the certificates by which clients know the nodes",
-		Long: `ca prints the certificates of the cluster's own authority (PEM), which follow from the
-cluster key. They are no secret. A client needs them to know that it talks to a node:
-lockcluster with --ca-file, redis-cli with --cacert, an Atlantis by its SSL_CERT_DIR.`,
-		Example: `  lockcluster tls ca --cluster-key-file cluster.key > ca.pem`,
+		Short: "Print the cluster's CA certificates",
+		Long: `ca prints the cluster's CA certificates (PEM), which are derived from the cluster key
+and are not secret. Clients verify nodes with them: lockcluster with --ca-file,
+redis-cli with --cacert, and Atlantis with SSL_CERT_DIR.
+
+Give --name for an Atlantis. It and its Terraform trust SSL_CERT_DIR for every host, so
+without name constraints the cluster key could impersonate GitHub or a cloud provider.`,
+		Example: `  lockcluster tls ca --cluster-key-file cluster.key --name locks.example.com > ca.pem`,
 		Args:    args(0, 0),
-		RunE: func(*cobra.Command, []string) error {
+		RunE: func(cmd *cobra.Command, _ []string) error {
 			certificates, err := a.openKey(file)
 			if err != nil {
 				return err
 			}
 			a.warnExposed(a.keyFile(file))
 			cas := certificates.CAs()
+			if cmd.Flags().Changed("name") {
+				if cas, err = certificates.ConstrainedCAs(names); err != nil {
+					return usagef("--name: %w", err)
+				}
+			}
 			return a.print(map[string]string{"certificates": string(cas)}, func(w io.Writer) {
 				_, _ = w.Write(cas)
 			})
 		},
 	}
 	addKeyFlag(cmd.Flags(), &file)
+	cmd.Flags().StringSliceVar(&names, "name", nil, "restrict the CA to these DNS `names` of the nodes (their --tls-names) and subdomains (default any host)")
 	return cmd
 }

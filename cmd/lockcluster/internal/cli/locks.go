@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/rpc/client"
 	"github.com/lockcluster/lockcluster/rpc/console"
 )
@@ -22,11 +23,11 @@ import (
 func (a *app) locksCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "locks",
-		Short: "Look at locks, take them, wait for them, release and check them",
+		Short: "List, acquire, release and validate locks",
 		Long: `A lock's KEY is Atlantis's own text form, repo/path/workspace/project. The path of
 a repository's root is ".", and the project is mostly empty, which leaves a slash
 at the end: acme/infra/./default/`,
-	}, a.locksListCommand(), a.locksGetCommand(), a.locksAcquireCommand(), a.locksReleaseCommand(), a.locksExtendCommand(), a.locksForceReleaseCommand(),
+	}, a.locksListCommand(), a.locksGetCommand(), a.locksRunCommand(), a.locksAcquireCommand(), a.locksReleaseCommand(), a.locksExtendCommand(), a.locksForceReleaseCommand(),
 		a.locksQueueCommand(), a.locksTicketCommand(), a.locksCancelCommand(), a.locksWatchCommand(), a.locksMaintenanceCommand(), a.locksValidateCommand())
 }
 
@@ -56,6 +57,7 @@ func (a *app) locksGetCommand() *cobra.Command {
 
 func (a *app) locksListCommand() *cobra.Command {
 	var filter client.LockFilter
+	var age time.Duration
 	cmd := &cobra.Command{
 		Use:     "list",
 		Short:   "List locks",
@@ -69,6 +71,8 @@ func (a *app) locksListCommand() *cobra.Command {
 			return badPull(filter.Pull)
 		case set && filter.Repo == "":
 			return usagef("--pull needs --repo: pull requests of two repositories may have one number")
+		case age < 0:
+			return usagef("--older-than %s: give 0 or more", age)
 		}
 		if err := lockcluster.ValidateNamespace(filter.Namespace); err != nil {
 			return usagef("--namespace: %w", err)
@@ -79,16 +83,50 @@ func (a *app) locksListCommand() *cobra.Command {
 	addNamespace(f, &filter.Namespace)
 	f.StringVar(&filter.Repo, "repo", "", "only locks of exactly this `repository`")
 	f.IntVar(&filter.Pull, "pull", 0, "only locks of this pull request; needs --repo")
+	f.DurationVar(&age, "older-than", 0, "only locks acquired longer ago than this, for example 72h")
 	return a.longCommand(cmd, func(ctx context.Context, c *connection, _ []string) error {
 		s, err := c.anySystems(ctx)
 		if err != nil {
 			return err
 		}
-		if s != nil && (filter.Repo != "" || f.Changed("namespace")) {
-			s.commandLocks = 0 // the status counts those of the whole cluster
+		apply, _, err := c.GetCommandLock(ctx, filter.Namespace, compat.CommandApply.String())
+		if err != nil {
+			return err
 		}
-		return a.printList(c.ListLocks(ctx, filter), s)
+		// The status counts those of the whole cluster, and the apply lock gets a line of its own.
+		if s != nil && (filter.Repo != "" || f.Changed("namespace") || apply != nil && s.commandLocks == 1) {
+			s.commandLocks = 0
+		}
+		if err := a.printList(olderThan(c.ListLocks(ctx, filter), age), s); err != nil || apply == nil {
+			return err
+		}
+		return a.printApplyLock(apply)
 	})
+}
+
+// olderThan drops the locks that were acquired within age, by this machine's clock. An age of 0 drops none.
+func olderThan(locks iter.Seq2[*lockcluster.Lock, error], age time.Duration) iter.Seq2[*lockcluster.Lock, error] {
+	limit := time.Now().Add(-age)
+	return func(yield func(*lockcluster.Lock, error) bool) {
+		for l, err := range locks {
+			wanted := err != nil || age == 0 || !l.AcquiredAt.IsZero() && l.AcquiredAt.Before(limit)
+			if wanted && !yield(l, err) {
+				return
+			}
+		}
+	}
+}
+
+// printApplyLock reports the global apply lock. With JSON output it goes to standard error: scripts
+// expect an array of project locks.
+func (a *app) printApplyLock(lock *lockcluster.CommandLock) error {
+	w := a.Out
+	if a.json() {
+		w = a.Err
+	}
+	_, err := fmt.Fprintf(w, "global apply lock: held since %sZ; apply is disabled in all repositories until it is enabled in Atlantis's web UI\n",
+		lock.LockedAt.UTC().Format(time.DateTime))
+	return err
 }
 
 // printList writes locks as they arrive: there may be a million.
@@ -184,11 +222,11 @@ func (a *app) locksReleaseCommand() *cobra.Command {
 		Use:        "release KEY (--owner ID | --pull N | --force), or release --pull N --repo R",
 		SuggestFor: []string{"unlock"},
 		Short:      "Release a lock, or all locks of a pull request",
-		Long: `release frees a lock if the given owner or pull request holds it; with --force,
-whoever holds it, as "locks force-release" does. If someone else holds it, nothing
-changes and the exit code is 3; if nobody does, it is 1.
+		Long: `release releases a lock that the given owner or pull request holds. The exit code is
+3 if another owner holds it, and 1 if it is free. --force releases it regardless of
+the holder, like "locks force-release".
 
-With --repo in place of a KEY it frees every lock that the pull request holds.`,
+With --repo instead of a KEY it releases all locks of the pull request.`,
 		Example: `  lockcluster locks release acme/infra/./default/ --pull 7
   lockcluster locks release --pull 7 --repo acme/infra`,
 		Args: func(cmd *cobra.Command, words []string) error {
@@ -203,7 +241,7 @@ With --repo in place of a KEY it frees every lock that the pull request holds.`,
 	f.StringVar(&who.id, "owner", "", "`id` of the owner that holds it")
 	f.IntVar(&who.pull, "pull", 0, "`number` of the pull request that holds it")
 	f.StringVar(&repo, "repo", "", "with --pull: all locks of the pull request in exactly this `repository`")
-	f.BoolVar(&force, "force", false, "whoever holds it")
+	f.BoolVar(&force, "force", false, "release it regardless of the holder")
 	by.add(f, "with --force: ")
 	who.set = f.Changed
 	addNamespace(f, &namespace)

@@ -50,6 +50,9 @@ func (v *lockView) heldBy() string {
 	case lockcluster.KindDelayed:
 		return "blocked by the lock-delay of an expired session of " + by
 	case lockcluster.KindReserved:
+		if v.ExpiresAt != nil {
+			return "kept for its previous holder, " + by + ","
+		}
 		return "reserved for " + by + ", who waits for other locks,"
 	case lockcluster.KindMaintenance:
 		return "under maintenance by " + visible(v.User)

@@ -16,9 +16,9 @@ import (
 func (a *app) locksMaintenanceCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "maintenance",
-		Short: "Keep locks from being taken for a while",
-		Long: `During a maintenance nobody gets a lock that it covers. Locks that are held stay, and
-requests that wait go on waiting.`,
+		Short: "Block new locks, or freeze applies",
+		Long: `A maintenance blocks new locks in its scope. Held locks stay, and waiters keep waiting.
+With --freeze, agents also refuse the holders' applies.`,
 	}, a.maintenanceSetCommand(false), a.maintenanceSetCommand(true), a.maintenanceListCommand())
 }
 
@@ -30,26 +30,38 @@ type maintenanceView struct {
 	User      string    `json:"user"`
 	Reason    string    `json:"reason"`
 	Since     time.Time `json:"since"`
+	Freeze    bool      `json:"freeze"`
 }
+
+const freezeHelp = `
+
+A pull request that holds its locks can still apply. With --freeze its apply, import and
+state commands are refused too, with the reason. Only "lockcluster agent" enforces this:
+an Atlantis that runs without the agent still applies. Running commands are not stopped.`
 
 func (a *app) maintenanceSetCommand(end bool) *cobra.Command {
 	var m lockcluster.Maintenance
 	var by actorFlags
 	cmd := &cobra.Command{
-		Use:     "start --reason TEXT",
-		Short:   "Begin a maintenance",
-		Long:    "start keeps locks from being taken: all of a namespace, or only those of a repository or\na workspace. Whoever is refused a lock sees the reason.",
+		Use:   "start --reason TEXT",
+		Short: "Start a maintenance",
+		Long: `start blocks new locks in a namespace, a repository or a workspace. Refused clients
+see the reason.` + freezeHelp,
 		Example: `  lockcluster locks maintenance start --workspace prod --reason "change freeze until Monday"`,
 		Args:    args(0, 0),
 	}
 	if end {
-		cmd.Use, cmd.Short, cmd.Long = "end", "End a maintenance", "end ends the maintenance that was begun with the same --repo and --workspace. Requests that\nwait get their locks at once."
+		cmd.Use, cmd.Short, cmd.Long = "end", "End a maintenance", `end ends the maintenance with the same --repo and --workspace. Waiting requests get
+their locks immediately.`
 		cmd.Example = "  lockcluster locks maintenance end --workspace prod"
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
 	f.StringVar(&m.Repo, "repo", "", "only locks of exactly this `repository`")
 	f.StringVar(&m.Workspace, "workspace", "", "only locks of exactly this `workspace`")
+	if !end {
+		f.BoolVar(&m.Freeze, "freeze", false, "also refuse the applies of lock holders (enforced only by the agent)")
+	}
 	by.add(f, "")
 	addNamespace(f, &m.Namespace)
 	return a.clientCommand(cmd, func(ctx context.Context, c *connection, _ []string) error {
@@ -98,6 +110,8 @@ func (a *app) printMaintenance(m *lockcluster.Maintenance, end bool, result *loc
 		text := "maintenance begun: nobody gets a lock of %s\n"
 		if end {
 			text = "maintenance ended for %s\n"
+		} else if m.Freeze {
+			text = "freeze begun: nobody gets a lock of %s, and agents refuse applies there\n"
 		}
 		say(w, text, visible(m.Scope()))
 	})
@@ -119,16 +133,20 @@ func (a *app) maintenanceListCommand() *cobra.Command {
 		}
 		views := []maintenanceView{}
 		for _, m := range all {
-			views = append(views, maintenanceView{m.Namespace, m.Repo, m.Workspace, m.Actor, m.Reason, m.Since})
+			views = append(views, maintenanceView{m.Namespace, m.Repo, m.Workspace, m.Actor, m.Reason, m.Since, m.Freeze})
 		}
 		return a.print(views, func(w io.Writer) {
 			if len(views) == 0 {
 				say(w, "no maintenance\n")
 				return
 			}
-			t := newTable(w, "REPOSITORY", "WORKSPACE", "BY", "SINCE", "REASON")
+			t := newTable(w, "REPOSITORY", "WORKSPACE", "BY", "SINCE", "APPLIES", "REASON")
 			for _, v := range views {
-				t.row(cmp.Or(v.Repo, "all"), cmp.Or(v.Workspace, "all"), v.User, shortTime(v.Since), v.Reason)
+				applies := "allowed"
+				if v.Freeze {
+					applies = "frozen"
+				}
+				t.row(cmp.Or(v.Repo, "all"), cmp.Or(v.Workspace, "all"), v.User, shortTime(v.Since), applies, v.Reason)
 			}
 			t.flush()
 		})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/compat/bridge"
+	"github.com/lockcluster/lockcluster/internal/userfile"
 	"github.com/lockcluster/lockcluster/migration/controller"
 	"github.com/lockcluster/lockcluster/migration/report"
 )
@@ -20,7 +21,7 @@ import (
 func (a *app) migrationCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "migration",
-		Short: "See how the move from Atlantis's own lock system stands",
+		Short: "Inspect the migration from BoltDB or Redis",
 	}, a.migrationStatusCommand(), a.migrationReportCommand(), a.migrationCompareCommand())
 }
 
@@ -40,7 +41,7 @@ func (c *connection) migrationStatus(ctx context.Context) (controller.Status, er
 func (a *app) migrationStatusCommand() *cobra.Command {
 	return a.clientCommand(&cobra.Command{
 		Use:   "status",
-		Short: "Show mode, both systems, the mirror, and what stands in the way of a switch",
+		Short: "Show the mode, both systems, the mirror, and what blocks a switch",
 		Args:  args(0, 0),
 	}, func(ctx context.Context, c *connection, _ []string) error {
 		s, err := c.migrationStatus(ctx)
@@ -142,17 +143,15 @@ func (a *app) migrationReportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "report",
 		Short: "Report divergences, switches and latencies, also as a web page",
-		Long: `report shows what the two lock systems answered differently, and the switches so
-far. --html writes a page with the latencies of both systems and the divergences
-over time; it loads nothing from anywhere.
+		Long: `report shows the divergences between the two lock systems, and past switches. --html
+writes a self-contained page with latencies and divergences over time.
 
---clear accepts the divergences so far, after you have looked at them: they no
-longer stand in the way of a switch.`,
+--clear acknowledges the current divergences, so that they no longer block a switch.`,
 		Example: "  lockcluster migration report --html report.html",
 		Args:    args(0, 0),
 	}
 	fs := cmd.Flags()
-	fs.StringVar(&page, "html", "", "write the report as a web page to this `file`")
+	fs.StringVar(&page, "html", "", "write the report as a web page to this `file`; - is standard output")
 	fs.BoolVar(&accept, "clear", false, "accept the divergences so far")
 	return a.clientCommand(cmd, func(ctx context.Context, c *connection, _ []string) error {
 		s, err := c.migrationStatus(ctx)
@@ -160,15 +159,21 @@ longer stand in the way of a switch.`,
 			return err
 		}
 		d := controller.ReportOf(&s)
-		if page != "" {
-			if err := writePage(page, d); err != nil {
-				return err
-			}
+		if page == userfile.Stream {
+			err = report.Write(a.Out, d)
+		} else if page != "" {
+			err = writePage(page, d)
+		}
+		if err != nil {
+			return err
 		}
 		if accept {
 			if err := c.ClearMismatches(ctx); err != nil {
 				return err
 			}
+		}
+		if page == userfile.Stream {
+			return nil
 		}
 		return a.print(d, func(w io.Writer) { reportTable(w, &d, page, accept) })
 	})
@@ -221,11 +226,10 @@ func (a *app) migrationCompareCommand() *cobra.Command {
 	return a.clientCommand(&cobra.Command{
 		Use:   "compare",
 		Short: "Compare what the two lock systems hold, record by record",
-		Long: `compare reads both systems and lists the records that they do not hold alike, and in
-what they differ; of stored values, which may hold secrets, only the size is shown.
-A mirror that is at work may be a moment behind: what stays is a difference. If
-there is one the exit code is 3. In mode shadow both systems decide, and their tokens,
-revisions and times are not compared.`,
+		Long: `compare lists the records that differ between the two systems; if there are any, the
+exit code is 3. Stored values may contain secrets, so only their size is shown. An
+active mirror can lag briefly: only a difference that persists is real. In mode shadow,
+tokens, revisions and times are not compared.`,
 		Args: args(0, 0),
 	}, func(ctx context.Context, c *connection, _ []string) error {
 		b, err := c.CompareSystems(ctx)

@@ -34,10 +34,9 @@ func queueOf(q *client.Queue, s *systems) queueView {
 func (a *app) locksQueueCommand() *cobra.Command {
 	var namespace string
 	cmd := &cobra.Command{
-		Use:   "queue [KEY]",
-		Short: "Show who waits for a lock, or for any",
-		Long: `queue shows, for each lock that requests wait for, who holds it and who gets it next, in
-order. With a KEY it shows that lock only.`,
+		Use:     "queue [KEY]",
+		Short:   "Show who waits for a lock, or for any",
+		Long:    "queue shows the holder and the waiters, in order, of every contended lock, or of KEY.",
 		Example: "  lockcluster locks queue acme/infra/./default/",
 		Args:    args(0, 1),
 	}

@@ -27,22 +27,21 @@ func (a *app) clusterRecoverCommand() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "recover --data-dir DIR ID=HOST:PORT,...",
-		Short: "Go on with the nodes that are left, at their present addresses",
-		Long: `recover is for a cluster that has no leader because its nodes have new addresses, or
-because too many of them are gone for good. It asks no cluster: it changes the data
-directory of one stopped node. Name the nodes whose data directories are left, with
-their present raft addresses.
+		Short: "Recover from lost quorum or changed addresses",
+		Long: `recover restores quorum after the nodes changed addresses, or a majority was lost
+permanently. It works offline, on the data directory of one stopped node. List the
+nodes whose data directories survive, with their current Raft addresses.
 
-If they are a majority of the voters, only the addresses change, and nothing is lost.
+If they are a majority of the voters, only the addresses change and nothing is lost.
 Run it on each of these nodes, then start them.
 
-If they are not, one node goes on alone, as a new cluster with all that its data has.
-What the other nodes may have changed without it is lost: recover names the last
-changes that it cannot confirm, and asks first. New fencing tokens are greater than
-all before. Name this one node only; all others join it as new nodes. The node of a
-cluster of one goes on in the same way when it has lost the end of its log, or its vote.
+Otherwise list this node only. It becomes a new cluster with its own data, and all
+others join as new nodes. Changes that it did not receive are lost: recover lists the
+last changes that it cannot confirm, and asks first. New fencing tokens are greater
+than all earlier ones. This also repairs a single-node cluster that has lost the end
+of its log, or its vote.
 
-The runbooks are in docs/OPERATIONS.md.`,
+The runbooks are in docs/operations/recovery.md.`,
 		Example: `  lockcluster cluster recover --data-dir /var/lib/lockcluster n1=10.1.0.1:7000,n2=10.1.0.2:7000,n3=10.1.0.3:7000
   lockcluster cluster recover --data-dir /var/lib/lockcluster n1=10.0.0.1:7000`,
 		Args: args(1, 1),
@@ -60,7 +59,7 @@ The runbooks are in docs/OPERATIONS.md.`,
 		},
 	}
 	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data `directory` of this node, which must be stopped")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask; refused if another node of the cluster may still run")
+	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation; refused if another node of the cluster may still be running")
 	addKeyFlag(cmd.Flags(), &keyFile)
 	return cmd
 }

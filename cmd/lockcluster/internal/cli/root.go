@@ -4,9 +4,7 @@ import (
 	"context"
 	"io"
 	"os"
-	"os/signal"
 	"sync"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -51,12 +49,6 @@ func run(ctx context.Context, arguments []string, streams Streams, environ []str
 	return code
 }
 
-// interruptible returns a context that ends with the first Ctrl-C or SIGTERM, or with its terminal.
-// Only short commands use it: server and dev have their own way to stop.
-func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
-	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-}
-
 // showInOurOrder keeps cobra from sorting the commands in a help. That is a
 // setting of the whole process: two command lines may run beside each other.
 var showInOurOrder = sync.OnceFunc(func() { cobra.EnableCommandSorting = false })
@@ -66,9 +58,9 @@ func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lockcluster",
 		Short: "A replicated lock service for Atlantis",
-		Long: `lockcluster keeps Atlantis's locks on several nodes, so that they survive a
-node and are never granted twice. An unmodified Atlantis uses any node as if it
-were its Redis.
+		Long: `lockcluster replicates Atlantis's locks, so that they survive a node failure and are
+never granted twice. Its agent runs an unmodified Atlantis as one of several
+replicas; a single Atlantis can also use any node as its Redis.
 
 Start here:  lockcluster dev        three nodes on this machine
 
@@ -80,12 +72,16 @@ Exit codes:  ` + exitLine() + `
 		CompletionOptions: cobra.CompletionOptions{HiddenDefaultCmd: true},
 		PersistentPreRunE: func(*cobra.Command, []string) error { return a.checkOutput() },
 	}
-	root.PersistentFlags().StringVarP(&a.output, "output", "o", outputTable, "how the answer looks: table or json")
+	root.PersistentFlags().StringVarP(&a.output, "output", "o", outputTable, "output format: table or json")
 	root.SetVersionTemplate("lockcluster {{.Version}}\n")
 	root.SetFlagErrorFunc(a.flagError)
 	group(root,
 		a.devCommand(),
 		a.serverCommand(),
+		a.agentCommand(),
+		a.agentInitCommand(),
+		a.replicasCommand(),
+		a.pullsCommand(),
 		a.clusterCommand(),
 		a.locksCommand(),
 		a.importCommand(),
@@ -111,7 +107,7 @@ Exit codes:  ` + exitLine() + `
 func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
-		Short: "Say which build this is",
+		Short: "Print the version",
 		Args:  args(0, 0),
 		RunE: func(*cobra.Command, []string) error {
 			info := buildinfo.Get()

@@ -18,23 +18,20 @@ func (a *app) serverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "server",
 		Short: "Run one node",
-		Long: fmt.Sprintf(`server runs one node of a cluster until SIGTERM or Ctrl-C, then stops it
-gracefully: it hands leadership over and finishes what it has in hand. A second
-signal ends it at once.
+		Long: fmt.Sprintf(`server runs one node. On SIGTERM or Ctrl-C it transfers leadership and finishes its
+requests; a second signal stops it immediately. SIGHUP is ignored.
 
 Every flag is also an environment variable (--node-id is LOCKCLUSTER_NODE_ID) and
-a key of the YAML file that --config names (node-id). A flag wins over the
-environment, the environment over the file.
+a key in the --config file (node-id). Flags override the environment, which overrides
+the file.
 
-The file may also have an Atlantis's blocks "locks" and "enhanced-locking", and
-each of their settings is a flag and an ATLANTIS_… variable as well: "lockcluster
-config mapping" lists them. A new cluster begins with them; after that the
-cluster's own settings count.
+The file may also contain Atlantis's blocks "locks" and "enhanced-locking". Each of
+their settings is also a flag and an ATLANTIS_… variable: see "lockcluster config
+mapping". They initialize a new cluster; after that its replicated settings apply.
 
-Exit codes: 0 stopped · 1 did not start, the error says what to do · 2 wrong
-command line · %d the state differs from the other nodes' · %d stuck · %d refused a
-harmful request of another node · %d its disk failed · %d has to be started
-again · %d was removed from the cluster.`,
+Exit codes: 0 stopped · 1 failed to start · 2 wrong usage · %d state diverged from
+the other nodes · %d stuck · %d rejected a harmful request from another node ·
+%d disk failure · %d restart required · %d removed from the cluster.`,
 			halt.ExitCodeDiverged, halt.ExitCodeStuck, halt.ExitCodeHarmful, halt.ExitCodeStorage,
 			halt.ExitCodeRestart, halt.ExitCodeRemoved),
 		Example: `  lockcluster server --node-id n1 --data-dir /var/lib/lockcluster \
@@ -63,8 +60,10 @@ again · %d was removed from the cluster.`,
 
 // stopOnSignal returns a context that the first SIGTERM or Ctrl-C ends. The
 // second one ends the process, as the shell expects it from a signal.
+// SIGHUP and SIGPIPE are discarded: a service outlives its terminal and the reader of its log.
 func stopOnSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE) // child processes would inherit Ignore
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	go func() {

@@ -24,7 +24,7 @@ func (a *app) snapshotCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:        "snapshot",
 		SuggestFor: []string{"backup", "restore"},
-		Short:      "Back the cluster's state up, and restore it after a disaster",
+		Short:      "Back up and restore the cluster's state",
 	}, a.snapshotSaveCommand(), a.snapshotRestoreCommand(), a.snapshotInspectCommand())
 }
 
@@ -68,6 +68,8 @@ func (b backupView) table(w io.Writer) {
 	t.flush()
 }
 
+func buffered(r io.Reader) *bufio.Reader { return bufio.NewReaderSize(r, 1<<20) }
+
 // inspect reads a backup to its end and verifies it.
 func inspect(path string) (backupView, error) {
 	f, err := os.Open(path)
@@ -85,7 +87,7 @@ func inspect(path string) (backupView, error) {
 	case !stat.Mode().IsRegular():
 		return backupView{}, fmt.Errorf("%s is not a regular file: copy the backup to one first", path)
 	}
-	info, err := cluster.InspectSnapshot(bufio.NewReaderSize(f, 1<<20))
+	info, err := cluster.InspectSnapshot(buffered(f))
 	if err != nil {
 		return backupView{}, fmt.Errorf("%s is not a sound backup: %w", path, err)
 	}
@@ -95,11 +97,17 @@ func inspect(path string) (backupView, error) {
 func (a *app) snapshotInspectCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "inspect FILE",
-		Short: "Verify a backup and say what it holds",
-		Long:  "inspect reads the whole file and verifies every record and the checksums. It asks no cluster.",
-		Args:  args(1, 1),
-		RunE: func(_ *cobra.Command, words []string) error {
-			b, err := inspect(words[0])
+		Short: "Verify a backup and summarize its contents",
+		Long: `inspect verifies every record and checksum of a backup. It works offline.
+FILE - is standard input.`,
+		Args: args(1, 1),
+		RunE: func(_ *cobra.Command, words []string) (err error) {
+			var b backupView
+			if words[0] == userfile.Stream {
+				b, err = a.inspectStdin(io.Discard)
+			} else {
+				b, err = inspect(words[0])
+			}
 			if err != nil {
 				return err
 			}
@@ -110,24 +118,41 @@ func (a *app) snapshotInspectCommand() *cobra.Command {
 
 func (a *app) snapshotSaveCommand() *cobra.Command {
 	var force bool
+	var keep int
 	cmd := &cobra.Command{
 		Use:   "save FILE",
-		Short: "Write a backup of the whole state",
-		Long: `save writes a consistent, checksummed backup and verifies it. FILE appears when the
-backup is complete and on disk, never before. It holds the credentials that
-Atlantis stores in its locks: it is readable by you only, keep it so.`,
+		Short: "Save a backup",
+		Long: `save writes a consistent, checksummed backup and verifies it. FILE appears only when
+the backup is complete and on disk. It contains the credentials that Atlantis stores
+in its locks, so only you can read it.
+
+FILE - is standard output; the summary then goes to standard error. The output is
+a complete backup only if the exit code is 0.`,
 		Args: args(1, 1),
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "replace FILE if it is there")
-	return a.longCommand(cmd, func(ctx context.Context, c *connection, words []string) error {
-		b, err := save(ctx, c, words[0], force)
+	cmd.Flags().BoolVar(&force, "force", false, "replace FILE if it is a regular file")
+	cmd.Flags().IntVar(&keep, "keep", 0, "FILE is a directory: add locks-TIME.snap to it, and delete all but the newest `N` of these")
+	return a.longCommand(cmd, func(ctx context.Context, c *connection, words []string) (err error) {
+		var b backupView
+		switch rotate := cmd.Flags().Changed("keep"); {
+		case rotate && (keep < 1 || force || words[0] == "" || words[0] == userfile.Stream):
+			return usagef("--keep needs a number above 0 and a directory, and excludes --force")
+		case rotate:
+			b, err = saveAndPrune(ctx, c, words[0], keep)
+		case words[0] == userfile.Stream:
+			return a.saveToStdout(ctx, c)
+		default:
+			b, err = save(ctx, c, words[0], force)
+		}
 		if err != nil {
 			return err
 		}
-		a.noteLegacy(ctx, c, "this backup holds the cluster's copy of its locks, which may be behind: back the legacy store up as well")
+		a.noteLegacy(ctx, c, legacyNotSaved)
 		return a.print(b, b.table)
 	})
 }
+
+const legacyNotSaved = "this backup holds the cluster's copy of its locks, which may be behind: back the legacy store up as well"
 
 // syncEvery is how much of a backup may be unsynced. It may be written to the
 // disk of a node, whose log waits for all that is unsynced when it is synced.
@@ -149,15 +174,20 @@ func (f *syncingFile) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// save writes the backup beside its place, verifies it and moves it there. It
-// leaves all cores but one to a node on the same machine, and that one, too, when
+// beModest leaves all cores but one to a node on the same machine, and that one, too, when
 // the node wants it: to verify a backup takes all that it can get.
+func beModest() (restore func()) {
+	before := runtime.GOMAXPROCS(1)
+	yield()
+	return func() { runtime.GOMAXPROCS(before) }
+}
+
+// save writes the backup beside its place, verifies it and moves it there.
 func save(ctx context.Context, c *connection, path string, force bool) (b backupView, err error) {
 	if err := checkPlace(path, force); err != nil {
 		return b, err
 	}
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	yield()
+	defer beModest()()
 	dir := filepath.Dir(path)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+".part-*") // mode 0600
 	if err != nil {
@@ -188,44 +218,40 @@ func save(ctx context.Context, c *connection, path string, force bool) (b backup
 // checkPlace says what stands in the way of a new file at path, before anything
 // is asked of the cluster.
 func checkPlace(path string, force bool) error {
-	info, err := os.Lstat(path)
-	switch {
-	case err == nil && info.IsDir():
-		return userfile.Directory(path)
-	case err == nil && !force:
+	info, err := userfile.Target(path)
+	if err == nil && info != nil && !force {
 		return fmt.Errorf("%s is there already: give another name, or replace it with --force", path)
 	}
-	dir := filepath.Dir(path)
-	if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("there is no directory %s: make it, or give another name", dir)
-	}
-	return nil
+	return err
 }
 
 func (a *app) snapshotRestoreCommand() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Replace the cluster's state by a backup: for disasters",
-		Long: `restore replaces the whole state of the running cluster by a backup. Every lock
-taken since the backup is lost, every lock released since is back: stop all
-Atlantis first, and look through "locks list" before you start them again.
+		Short: "Restore a backup, replacing the cluster's state",
+		Long: `restore replaces the state of the running cluster with a backup. Locks acquired since
+the backup are lost, and locks released since are back: stop every Atlantis first,
+and review "locks list" before you restart them.
 
 The backup is verified before anything changes. New fencing tokens are greater than
-those of this cluster and of the backup; for a new cluster see docs/OPERATIONS.md.`,
+those of this cluster and of the backup; for a new cluster see docs/operations/backups.md.
+
+FILE - is standard input, and needs --yes.`,
 		Args: args(1, 1),
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation")
 	return a.longCommand(cmd, func(ctx context.Context, c *connection, words []string) error {
 		return a.restore(ctx, c, words[0], yes)
 	})
 }
 
 func (a *app) restore(ctx context.Context, c *connection, path string, yes bool) error {
-	b, err := inspect(path)
+	f, b, err := a.openBackup(path)
 	if err != nil {
 		return err
 	}
+	defer func() { _ = f.Close() }()
 	if !yes {
 		s, err := c.status(ctx)
 		if err != nil {
@@ -242,11 +268,6 @@ func (a *app) restore(ctx context.Context, c *connection, path string, yes bool)
 			return err
 		}
 	}
-	f, err := os.Open(path)
-	if err != nil {
-		return fmt.Errorf("open backup: %w", err)
-	}
-	defer func() { _ = f.Close() }()
 	info, err := c.SnapshotRestore(ctx, f)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)

@@ -14,19 +14,22 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/auth"
+	"github.com/lockcluster/lockcluster/internal/userfile"
 )
 
 func (a *app) userCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "user",
-		Short: "Manage who may use the cluster",
-		Long: `A user is a person or a program, an Atlantis for example, with a token of its own. Its role
-says what it may do; each includes those before it:
+		Short: "Manage users, roles and tokens",
+		Long: `A user is a person or a program, such as Atlantis, that authenticates with a token.
+Each role includes those before it:
+
   viewer    read locks, queues and status
-  client    take and release locks: what an Atlantis needs
-  operator  end the locks of others, switch, import, export, settings, members
+  client    acquire and release locks: what Atlantis needs
+  operator  force-release, switch, import, export, settings, members
   admin     manage users, restore backups
-The commands take the role admin, or the cluster key.`,
+
+These commands need the role admin, or the cluster key.`,
 	}, a.userAddCommand(), a.userListCommand(), a.userRotateCommand(), a.userRemoveCommand())
 }
 
@@ -44,9 +47,9 @@ func (a *app) userAddCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NAME --role ROLE",
 		Short: "Add a user, and show its token",
-		Long: `add makes a user and prints its token, this once: the cluster keeps only a hash of it. It is
-good at once. A Redis client gives it as its password, lockcluster with --token-file, a
-program as "Authorization: Bearer TOKEN", a browser as password.`,
+		Long: `add creates a user and prints its token once; the cluster stores only a hash. The token
+is valid immediately. Redis clients and browsers send it as the password, lockcluster
+reads it from --token-file, and programs send "Authorization: Bearer TOKEN".`,
 		Example: `  lockcluster user add atlantis --role client --out atlantis.token
   lockcluster user add grafana --role viewer --namespace default`,
 		Args: args(1, 1),
@@ -111,16 +114,16 @@ func (a *app) userRotateCommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
 		Use:   "rotate NAME",
-		Short: "Give a user a new token",
-		Long: `rotate makes a new token for a user and prints it, this once. The token of before stays good
-until the next rotate, so that clients can be given the new one without a pause. With
---revoke all others end at once, for open connections too.`,
+		Short: "Rotate a user's token",
+		Long: `rotate creates a new token for a user and prints it once. The previous token stays
+valid until the next rotation, so clients can switch without downtime. --revoke
+revokes all other tokens immediately, also on open connections.`,
 		Example: `  lockcluster user rotate atlantis
   lockcluster user rotate atlantis --revoke`,
 		Args: args(1, 1),
 	}
 	cmd.Flags().SortFlags = false
-	cmd.Flags().BoolVar(&revoke, "revoke", false, "end all other tokens of the user at once")
+	cmd.Flags().BoolVar(&revoke, "revoke", false, "revoke the user's other tokens immediately")
 	addOutFlag(cmd.Flags(), &out)
 	return a.clientCommand(cmd, func(ctx context.Context, c *connection, words []string) error {
 		r := lockcluster.PutUser{Name: words[0], Condition: lockcluster.PutIfPresent, Revoke: revoke}
@@ -136,6 +139,9 @@ until the next rotate, so that clients can be given the new one without a pause.
 func (a *app) putUser(ctx context.Context, c *connection, r lockcluster.PutUser, token string, shown bool, out string, view userTokenView) error {
 	if auth.HasSecret(r.Name) {
 		return usagef("NAME is the name of a user, not %s", r.Name)
+	}
+	if out == userfile.Stream {
+		out = ""
 	}
 	if out != "" { // first: nobody could read the token any more
 		if err := writeNew(out, token+"\n"); err != nil {
@@ -183,8 +189,8 @@ func notDone(result *lockcluster.Result) error {
 func (a *app) userRemoveCommand() *cobra.Command {
 	return a.clientCommand(&cobra.Command{
 		Use:     "remove NAME",
-		Short:   "Remove a user: its tokens end at once",
-		Long:    "remove ends all tokens of a user at once, for open connections too. Its locks stay.",
+		Short:   "Remove a user and revoke its tokens",
+		Long:    "remove revokes all tokens of a user immediately, also on open connections. Its locks stay.",
 		Example: "  lockcluster user remove grafana",
 		Args:    args(1, 1),
 	}, func(ctx context.Context, c *connection, words []string) error {

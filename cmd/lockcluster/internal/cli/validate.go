@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/internal/userfile"
 	"github.com/lockcluster/lockcluster/migration"
 )
 
@@ -36,15 +37,12 @@ func (a *app) locksValidateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "validate",
 		Short: "Check stored records, and write a repaired copy",
-		Long: `validate looks at every stored lock, pull status and command lock: whether it can
-be read, whether its key is that of its value, what is stored twice, and what would
-put it right. Without --from it asks the cluster, else a file or Redis, which is only
-ever read. If there are errors the exit code is 3.
+		Long: `validate checks every stored lock, pull status and command lock for unreadable values,
+mismatched keys and duplicates, and suggests repairs. It checks the cluster, or with
+--from a file or Redis, which it never changes. With errors the exit code is 3.
 
---check-compatibility makes an error of what an Atlantis v0.47.1 could not use.
-
---repair and --to write a repaired copy of a source: old keys re-keyed, missing fields
-filled, what cannot be read left out, its bytes kept beside. The source stays as it is.`,
+--repair and --to write a repaired copy of the source: old keys are converted, missing
+fields are filled in, and unreadable records are set aside.`,
 		Example: `  lockcluster locks validate --check-compatibility
   lockcluster locks validate --from boltdb:/var/lib/atlantis/atlantis.db --repair fixed`,
 		Args: args(0, 0),
@@ -54,7 +52,7 @@ filled, what cannot be read left out, its bytes kept beside. The source stays as
 	fs.SortFlags = false
 	fs.StringVar(&f.from, "from", "", "what to check instead of the cluster: boltdb:FILE or the `URL` of a Redis")
 	addNamespace(fs, &f.namespace)
-	fs.BoolVar(&f.compatibility, "check-compatibility", false, "an error, too, is what Atlantis v0.47.1 could not use")
+	fs.BoolVar(&f.compatibility, "check-compatibility", false, "also report records that Atlantis v0.47.1 cannot use as errors")
 	fs.StringVar(&f.repair, "repair", "", "make this `directory` with a repaired atlantis.db; needs --from")
 	fs.StringVar(&f.to, "to", "", "write the repaired copy to boltdb:`FILE` instead")
 	a.addClientFlags(fs, &f.client)
@@ -127,6 +125,9 @@ func (a *app) validate(ctx context.Context, f *validateFlags) error {
 // target returns where the repaired copy and what it leaves out go; nowhere if
 // none was asked for.
 func (f *validateFlags) target() (file, left string, err error) {
+	if err := userfile.RejectStream(f.repair); err != nil {
+		return "", "", usagef("--repair: %w", err)
+	}
 	switch {
 	case f.repair == "" && f.to == "":
 		return "", "", nil

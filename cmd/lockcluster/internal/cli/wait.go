@@ -21,6 +21,9 @@ import (
 // waitStep is how often a person who waits is told how it stands.
 const waitStep = time.Second
 
+// waitHeartbeat is how long the request of a command that was killed stays in the queue.
+const waitHeartbeat = 15 * time.Second
+
 // acquireBatch takes locks, all or none, and waits for them if req says so.
 func (a *app) acquireBatch(ctx context.Context, c *connection, req lockcluster.AcquireBatch) error {
 	first := &req.Locks[0].Key
@@ -28,7 +31,8 @@ func (a *app) acquireBatch(ctx context.Context, c *connection, req lockcluster.A
 	var err error
 	if req.Wait && !req.Async {
 		line := waitLine{a: a, key: first.Text(), systems: c.systems(ctx), blocked: func() string { return c.maintenance(ctx, first) }}
-		// A new leader counts the time limit anew, and a cluster that is away does not count.
+		req.Heartbeat = waitHeartbeat
+		// A cluster without a leader does not count the time limit.
 		limited, cancel := context.WithTimeout(ctx, req.Timeout+waitStep)
 		defer cancel()
 		result, err = c.AcquireWait(limited, req, waitStep, line.show)
@@ -192,10 +196,9 @@ func (a *app) locksTicketCommand() *cobra.Command {
 	var namespace string
 	cmd := &cobra.Command{
 		Use:   "ticket NUMBER",
-		Short: "Show what has become of a request that waits",
-		Long: `ticket shows the state of a request that was made with "locks acquire --async". If it
-has not got its locks, or not yet, the exit code is 3. It says how the request ended;
-"locks get" says who holds a lock now.`,
+		Short: "Show the state of a waiting request",
+		Long: `ticket shows the state of a request made with "locks acquire --async". The exit code
+is 3 unless it was granted. For the current holder, use "locks get".`,
 		Example: "  lockcluster locks ticket 12",
 		Args:    args(1, 1),
 	}
@@ -246,9 +249,9 @@ func (a *app) locksCancelCommand() *cobra.Command {
 	var namespace string
 	cmd := &cobra.Command{
 		Use:   "cancel NUMBER",
-		Short: "Give up a request that waits",
-		Long: `cancel gives up the request with that ticket. A lock that it has got already stays:
-others may rely on it by now. "locks release" releases that.`,
+		Short: "Cancel a waiting request",
+		Long: `cancel cancels a waiting request by its ticket. A lock that was already granted
+stays; use "locks release" for that.`,
 		Example: "  lockcluster locks cancel 12",
 		Args:    args(1, 1),
 	}

@@ -35,13 +35,13 @@ func (a *app) locksWatchCommand() *cobra.Command {
 	var filter client.EventFilter
 	cmd := &cobra.Command{
 		Use:   "watch [KEY]",
-		Short: "Follow what happens to locks",
-		Long: `watch prints an event a line, as it happens, until Ctrl-C. With -o json each line is an
-object. An event begins with its log index: --after continues behind it. If events were
-missed meanwhile, watch says from where it can go on, and the exit code is 3.
+		Short: "Stream lock events",
+		Long: `watch streams lock events, one per line, until Ctrl-C. With -o json each line is an
+object. Each event begins with its log index; pass it to --after to resume. If events
+were missed, watch prints where it can resume, and the exit code is 3.
 
-A legacy system reports nothing: watch ends while one decides, and in mode gradual it
-shows the locks of the enhanced system only.`,
+A legacy system emits no events: watch exits while one is active, and in mode gradual
+it shows only the locks of the enhanced system.`,
 		Example: `  lockcluster locks watch
   lockcluster locks watch --after 1234 acme/infra/./default/`,
 		Args: args(0, 1),
@@ -89,8 +89,11 @@ func (a *app) printEvent(e *lockcluster.Event) error {
 // watchEnded says why there are no more events after index seen. Ctrl-C is the usual end.
 func watchEnded(ctx context.Context, err error, namespace string, seen uint64) error {
 	var compacted *lockcluster.CompactedError
+	if ctx.Err() != nil {
+		err = hangup(ctx)
+	}
 	switch {
-	case ctx.Err() != nil:
+	case err == nil:
 		return nil
 	case errors.As(err, &compacted):
 		return &exitError{exitRefused, fmt.Errorf(

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/lockcluster/lockcluster/auth"
 	"github.com/lockcluster/lockcluster/cluster"
 	"github.com/lockcluster/lockcluster/cluster/storage"
 )
@@ -17,15 +18,16 @@ import (
 var checks = map[string]func(value string) error{
 	"node-id":          cluster.CheckNodeID,
 	initialCluster:     checkInitialCluster,
-	"join":             checkAddresses,
-	"raft-addr":        cluster.CheckAddress,
-	"grpc-addr":        cluster.CheckAddress,
-	"http-addr":        cluster.CheckAddress,
-	"resp-addr":        cluster.CheckAddress,
-	"raft-advertise":   orNone(cluster.CheckAddress),
-	"grpc-advertise":   orNone(cluster.CheckAddress),
-	"http-advertise":   orNone(cluster.CheckAddress),
-	"resp-advertise":   orNone(cluster.CheckAddress),
+	"join":             eachOf(checkDialAddress),
+	"tls-names":        eachOf(auth.CheckHost),
+	"raft-addr":        checkListenAddress,
+	"grpc-addr":        checkListenAddress,
+	"http-addr":        checkListenAddress,
+	"resp-addr":        checkListenAddress,
+	"raft-advertise":   orNone(checkDialAddress),
+	"grpc-advertise":   orNone(checkDialAddress),
+	"http-advertise":   orNone(checkDialAddress),
+	"resp-advertise":   orNone(checkDialAddress),
 	"log-store":        oneOf(storage.WAL, storage.BoltDB),
 	"election-timeout": checkElectionTimeout,
 	"legacy-attach":    orNone(oneOf(AttachOwn, AttachFollow)),
@@ -78,19 +80,6 @@ func checkInitialCluster(value string) error {
 		return err
 	}
 	return cluster.CheckInitialCluster(members)
-}
-
-// checkAddresses checks addresses that are separated by commas.
-func checkAddresses(value string) error {
-	for one := range strings.SplitSeq(value, ",") {
-		if one = strings.TrimSpace(one); one == "" {
-			continue
-		}
-		if err := cluster.CheckAddress(one); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func checkElectionTimeout(value string) error {

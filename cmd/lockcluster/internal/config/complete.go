@@ -1,13 +1,10 @@
 package config
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/lockcluster/lockcluster/compat/bridge"
@@ -21,6 +18,9 @@ import (
 // (0.0.0.0, ::, no host), the raft address comes from this node's entry in
 // --initial-cluster, and the other servers take over its host.
 func (s *Server) Complete() error {
+	if usable := s.Settings.For(s.Site()); len(usable) < len(s.Settings) {
+		s.Settings, s.BackendIgnored = usable, true
+	}
 	switch {
 	case s.NodeID == "":
 		return errors.New("node id is not set: give --node-id")
@@ -88,16 +88,17 @@ func (s *Server) listeners() []listener {
 // checkListeners refuses the same address twice, and addresses that other
 // machines reach without a cluster key, unless that was asked for.
 func (s *Server) checkListeners() error {
-	seen := map[string]string{}
-	for _, l := range s.listeners() {
-		host, port, err := net.SplitHostPort(l.addr)
+	all := s.listeners()
+	for i, l := range all {
+		host, _, err := net.SplitHostPort(l.addr)
 		if err != nil {
 			return fmt.Errorf("--%s-addr: %w", l.flag, err)
 		}
-		if other, twice := seen[l.addr]; twice && port != "0" {
-			return fmt.Errorf("--%s-addr and --%s-addr are both %s: give each its own port", other, l.flag, l.addr)
+		for _, other := range all[:i] {
+			if overlap(other.addr, l.addr) {
+				return fmt.Errorf("--%s-addr and --%s-addr are both %s: give each its own port", other.flag, l.flag, l.addr)
+			}
 		}
-		seen[l.addr] = l.flag
 		if !s.Insecure && s.ClusterKeyFile == "" && !isLoopback(host) {
 			return fmt.Errorf("--%s-addr %s can be reached from other machines, without TLS and authentication: "+
 				"make a key with \"lockcluster keygen\" and give it to each node with --cluster-key-file, "+
@@ -170,25 +171,15 @@ func memberAddr(list, id string) string {
 	return ""
 }
 
-// passwordSizeMax bounds the password that Redis clients give.
-const passwordSizeMax = 4 << 10
-
-// RESPPassword reads the password file; empty without one. One line break at
-// the end does not belong to the password.
+// RESPPassword reads the password file; empty without one. Line breaks at
+// the end do not belong to the password.
 func (s *Server) RESPPassword() (string, error) {
 	if s.RESPPasswordFile == "" {
 		return "", nil
 	}
-	b, err := os.ReadFile(filepath.Clean(s.RESPPasswordFile))
+	password, err := userfile.ReadSecret(s.RESPPasswordFile, "put the password in it, or leave --resp-password-file out")
 	if err != nil {
-		return "", fmt.Errorf("--resp-password-file: %w", userfile.Error(s.RESPPasswordFile, err, "put the password in it, or leave --resp-password-file out"))
+		return "", fmt.Errorf("--resp-password-file: %w", err)
 	}
-	b = bytes.TrimSuffix(bytes.TrimSuffix(b, []byte("\n")), []byte("\r"))
-	switch {
-	case len(b) == 0:
-		return "", fmt.Errorf("--resp-password-file %s is empty", s.RESPPasswordFile)
-	case len(b) > passwordSizeMax:
-		return "", fmt.Errorf("--resp-password-file %s is longer than %d bytes", s.RESPPasswordFile, passwordSizeMax)
-	}
-	return string(b), nil
+	return password, nil
 }

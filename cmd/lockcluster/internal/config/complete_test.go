@@ -38,7 +38,7 @@ func TestAdvertise(t *testing.T) {
 
 // A pod with the variables of the guide starts, as a founder and in the place of another one.
 func TestKubernetesVariables(t *testing.T) {
-	text, err := os.ReadFile("../../../../docs/OPERATIONS.md")
+	text, err := os.ReadFile("../../../../docs/DEPLOYMENT.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,11 +123,11 @@ func TestCompleteRefuses(t *testing.T) {
 	}
 }
 
-// The password is the file's text without one line break at its end; an empty
+// The password is the file's text without line breaks at its end; an empty
 // file is refused rather than taken for "no password".
 func TestRESPPassword(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "password")
-	for text, want := range map[string]string{"a b\n": "a b", "x\r\n": "x", "y\n\n": "y\n", "z": "z"} {
+	for text, want := range map[string]string{"a b\n": "a b", "x\r\n": "x", "y\n\n": "y", "\ufeffw\n": "w", "z": "z"} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ var envOthers = []string{
 }
 
 // envTests matches variables that the project's own tests read.
-var envTests = regexp.MustCompile("^" + envPrefix + "(SEED$|NEED_|TEST_|E2E_|RACE_|WIRE_)")
+var envTests = regexp.MustCompile("^" + envPrefix + "(SEED$|ATLANTIS$|NEED_|TEST_|E2E_|RACE_|WIRE_)")
 
 // readEnv returns the settings that the environment holds, and the file that
 // LOCKCLUSTER_CONFIG names.

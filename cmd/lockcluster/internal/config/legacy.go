@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
 
 	"github.com/lockcluster/lockcluster/backends/redis"
@@ -57,8 +58,12 @@ func (s *Server) checkStores() error {
 		}
 	}
 	if s.LegacyRedis != "" {
-		if _, err := redis.ParseURL(s.LegacyRedis); err != nil {
+		address, err := redis.ParseURL(s.LegacyRedis)
+		if err != nil {
 			return fmt.Errorf("--legacy-redis: %w: want redis://HOST:PORT/DB, or rediss:// for TLS", err)
+		}
+		if u, err := url.Parse(address.String()); err == nil && u.Host == s.RESPAddr {
+			return errors.New("--legacy-redis is this node's own --resp-addr: name the Redis that Atlantis has used so far")
 		}
 	}
 	return nil

@@ -56,6 +56,8 @@ type Server struct {
 	// Settings are the blocks "locks" and "enhanced-locking": what a new cluster
 	// begins with. Later the cluster's own, replicated ones count.
 	Settings bridge.Values
+	// BackendIgnored is set by [Server.Complete] if it has removed the backend; see [bridge.Values.For].
+	BackendIgnored bool
 }
 
 // flags sets s to the defaults, and returns every setting of a node as a flag that
@@ -63,35 +65,35 @@ type Server struct {
 func (s *Server) flags() *pflag.FlagSet {
 	fs := pflag.NewFlagSet("settings", pflag.ContinueOnError)
 	fs.SortFlags = false
-	fs.StringVar(&s.NodeID, "node-id", "", "name of this node, for all time")
-	fs.StringVar(&s.DataDir, "data-dir", "", "directory of this node's data; made if it is not there")
-	fs.StringVar(&s.InitialCluster, initialCluster, "", "founders of a new cluster, which begins when all run, with their raft addresses, the same `list` on each: n1=host:port,n2=host:port")
-	fs.StringVar(&s.Join, "join", "", "gRPC `addresses` of a running cluster that a new node enters")
+	fs.StringVar(&s.NodeID, "node-id", "", "permanent ID of this node")
+	fs.StringVar(&s.DataDir, "data-dir", "", "data directory; created if missing")
+	fs.StringVar(&s.InitialCluster, initialCluster, "", "`list` of a new cluster's nodes and Raft addresses, identical on each; all must run to bootstrap: n1=host:port,n2=host:port")
+	fs.StringVar(&s.Join, "join", "", "gRPC `addresses` of a running cluster to join")
 	fs.StringVar(&s.RaftAddr, "raft-addr", "127.0.0.1:7000", "`host:port` to listen on for the other nodes' Raft")
 	fs.StringVar(&s.GRPCAddr, "grpc-addr", "127.0.0.1:7100", "`host:port` to listen on for gRPC: clients and forwarded requests")
-	fs.StringVar(&s.HTTPAddr, "http-addr", "127.0.0.1:7200", "`host:port` to listen on for /metrics, /livez and /readyz")
+	fs.StringVar(&s.HTTPAddr, "http-addr", "127.0.0.1:7200", "`host:port` to listen on for the console, the HTTP API, /metrics, /livez and /readyz")
 	fs.StringVar(&s.RESPAddr, "resp-addr", "127.0.0.1:7300", "`host:port` to listen on for the Redis protocol")
 	fs.StringVar(&s.RaftAdvertise, "raft-advertise", "", "`host:port` other nodes dial for Raft, if it differs from --raft-addr")
 	fs.StringVar(&s.GRPCAdvertise, "grpc-advertise", "", "`host:port` others dial for gRPC, if it differs from --grpc-addr")
 	fs.StringVar(&s.HTTPAdvertise, "http-advertise", "", "`host:port` others use for HTTP, if it differs from --http-addr")
 	fs.StringVar(&s.RESPAdvertise, "resp-advertise", "", "`host:port` cluster-mode Redis clients are sent to, if it differs from --resp-addr")
-	fs.StringVar(&s.LogStore, "log-store", "wal", "how the Raft log is kept: wal or boltdb; fixed at the first start")
-	fs.BoolVar(&s.SendEarly, "send-early", true, "as leader, send an entry that comes alone before it is on the own disk; false costs a single client a disk write a request")
-	fs.DurationVar(&s.ElectionTimeout, "election-timeout", cluster.ElectionTimeout, "how long to do without a sign of the leader before electing another; the same on each node")
-	fs.StringVar(&s.ClusterKeyFile, "cluster-key-file", "", "`file` with the cluster key, the same on each node (\"lockcluster keygen\"): with it nodes and clients are encrypted, and have to say who they are")
-	fs.StringVar(&s.TLSCertFile, "tls-cert-file", "", "certificate `file` (PEM) that clients are shown, with its chain; without it the cluster makes its own (\"lockcluster tls ca\")")
+	fs.StringVar(&s.LogStore, "log-store", "wal", "Raft log store: wal or boltdb; fixed at the first start")
+	fs.BoolVar(&s.SendEarly, "send-early", true, "as leader, replicate a lone entry while writing it to disk; false adds a disk write to a single client's latency")
+	fs.DurationVar(&s.ElectionTimeout, "election-timeout", cluster.ElectionTimeout, "time without contact with the leader before an election; the same on each node")
+	fs.StringVar(&s.ClusterKeyFile, "cluster-key-file", "", "`file` with the cluster key (\"lockcluster keygen\"), the same on each node; enables TLS and authentication")
+	fs.StringVar(&s.TLSCertFile, "tls-cert-file", "", "server certificate `file` (PEM) with its chain; by default the cluster issues its own (\"lockcluster tls ca\")")
 	fs.StringVar(&s.TLSKeyFile, "tls-key-file", "", "private key `file` (PEM) of --tls-cert-file")
-	fs.StringVar(&s.TLSNames, "tls-names", "", "more names and addresses by which clients know this node, of a load balancer for example")
-	fs.BoolVar(&s.OpenMetrics, "open-metrics", false, "show /metrics to everybody; without it a user's token is needed where there is a cluster key")
+	fs.StringVar(&s.TLSNames, "tls-names", "", "additional DNS names and IP addresses for this node's certificate, such as a load balancer's")
+	fs.BoolVar(&s.OpenMetrics, "open-metrics", false, "serve /metrics without authentication, even with a cluster key")
 	fs.StringVar(&s.RESPUsername, "resp-username", "", "user name that Redis clients must give; needs --resp-password-file")
 	fs.StringVar(&s.RESPPasswordFile, "resp-password-file", "", "`file` with the password that Redis clients must give, where there is no cluster key")
-	fs.BoolVar(&s.Insecure, "insecure", false, "listen beyond this machine without TLS and authentication; with a cluster key: accept connections without them, too, while a cluster learns to use them")
-	fs.BoolVar(&s.ExactRepoMatch, "exact-repo-match", true, "a pull request's close never touches a repository whose name merely begins alike")
+	fs.BoolVar(&s.Insecure, "insecure", false, "listen beyond loopback without TLS and authentication; with a cluster key, also accept such connections during the rollout")
+	fs.BoolVar(&s.ExactRepoMatch, "exact-repo-match", true, "match repository names exactly, not by prefix, when releasing a pull request's locks")
 	fs.BoolVar(&s.RedactCredentials, "redact-stored-credentials", false, "strip user names and tokens from URLs in what Redis clients store through this node; \"import\" has --redact-credentials")
 	fs.StringVar(&s.LegacyBoltDB, "legacy-boltdb", "", "Atlantis's own `file` atlantis.db on this node, as the legacy system; on one node of the cluster")
 	fs.StringVar(&s.LegacyAttach, "legacy-attach", "", "how --legacy-boltdb is used: own (serve it alone) or follow (read it while an Atlantis has it) (default own)")
-	fs.StringVar(&s.LegacyRedis, "legacy-redis", "", "`URL` of Atlantis's own Redis as the legacy system, the same on each node; with a password better as LOCKCLUSTER_LEGACY_REDIS")
-	fs.StringVar(&s.LogFormat, "log-format", "json", "how log lines look: json or text")
+	fs.StringVar(&s.LegacyRedis, "legacy-redis", "", "`URL` of Atlantis's Redis as the legacy system, the same on each node; with a password, prefer LOCKCLUSTER_LEGACY_REDIS")
+	fs.StringVar(&s.LogFormat, "log-format", "json", "log format: json or text")
 	fs.StringVar(&s.LogLevel, "log-level", "info", "lowest level that is logged: debug, info, warn or error")
 	fs.VisitAll(func(f *pflag.Flag) { f.Value = checked{f.Value, checks[f.Name]} })
 	return fs

@@ -13,6 +13,9 @@ import (
 // its flag. It reads the files of passwords, keys and certificates, and looks whether the data directory
 // is new; it changes nothing. s is complete.
 func Check(s config.Server) error {
+	if err := s.CheckPaths(); err != nil {
+		return err
+	}
 	if s.ClusterKeyFile != "" {
 		if _, err := openCertificates(s, nil, nil); err != nil {
 			return err

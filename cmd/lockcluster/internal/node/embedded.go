@@ -62,7 +62,7 @@ func checkNotEmbedded(s config.Server) error {
 		return nil //nolint:nilerr // what else is wrong with the directory the node finds out
 	}
 	return fmt.Errorf("--data-dir %s holds the locks of enhanced-locking.backend boltdb, and a Raft node would start without them: "+
-		"set that backend, with enhanced-locking.enabled not false, or give another --data-dir and bring them over with \"lockcluster cluster snapshot save\" and \"restore\"", s.DataDir)
+		"set that backend, with enhanced-locking.enabled not false and no legacy store, or give another --data-dir and bring them over with \"lockcluster cluster snapshot save\" and \"restore\"", s.DataDir)
 }
 
 // openEmbedded starts the enhanced system without a cluster.

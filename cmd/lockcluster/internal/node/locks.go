@@ -1,7 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -29,8 +31,11 @@ func (r *runner) locks() locks { return locks{r.node, r.migration.controller, r.
 
 // Do implements [rpc.Node] and [resp.System].
 func (l locks) Do(ctx context.Context, id lockcluster.RequestID, req lockcluster.Request) (lockcluster.Result, error) {
-	if command.TypeOf(req).Permission == lockcluster.RoleClient {
+	if command.TypeOf(req).Permission == lockcluster.RoleClient && !command.IsBookkeeping(req) {
 		if err := l.migration.checkEnabled(ctx, l.engine); err != nil {
+			if errors.Is(err, errDisabled) { // enabling it does not help while the mode lacks its store
+				err = cmp.Or(l.controller.CheckLegacy(ctx), err)
+			}
 			return lockcluster.Result{}, err
 		}
 	}
@@ -61,7 +66,7 @@ func (l locks) do(ctx context.Context, id lockcluster.RequestID, req lockcluster
 	if err == nil && (res.Status == lockcluster.StatusNotActive || res.Status == lockcluster.StatusResolved) {
 		return l.controller.Do(ctx, id, req)
 	}
-	if err == nil || controller.IsFailure(ctx, start, err) {
+	if (err == nil || controller.IsFailure(ctx, start, err)) && !command.IsBookkeeping(req) {
 		l.migration.recorder.Observe(lockcluster.SystemEnhanced, migration.OperationOf(req), time.Since(start), err != nil)
 	}
 	return res, err

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -63,13 +64,15 @@ func newMigration(s config.Server, peers *rpc.Peers, reportGrants func(string, l
 	r.controller = controller.Open(controller.Config{
 		NodeID: s.NodeID, Calls: peers, Attached: attached(s), Settings: s.Settings.Replicated(), Recorder: recorder, Collector: collector, Metrics: metrics,
 		Granted: reportGrants, Logger: logger, Health: r.health, Unfit: func() string { return r.rollback.Unfit() },
+		Window: func() time.Duration { return r.options.Load().Rollback.Window },
 	})
 	r.legacy.check, r.legacy.tell, r.legacy.logger = r.controller.CheckLegacy, metrics.LegacyUnreachable, logger.With("node_id", s.NodeID)
 	r.monitor = health.NewMonitor(health.MonitorConfig{
-		Source: collector, Active: r.active, Divergences: func() uint64 { return r.controller.Divergences() },
+		Source: collector, Divergences: func() uint64 { return r.controller.Divergences() },
 	})
 	r.rollback, err = health.NewRollbackController(health.RollbackConfig{
-		Source: r.monitor, Switcher: switcher{r.controller}, Policy: policyOf(bridge.Decode(nil)), Metrics: metrics, OnEvent: r.tell,
+		Source: r.monitor, Switcher: switcher{r.controller}, Enhanced: switcher{r.controller}.enhanced,
+		Policy: policyOf(bridge.Decode(nil)), Metrics: metrics, OnEvent: r.tell,
 	})
 	return r, err
 }
@@ -145,11 +148,6 @@ func (r *migrationRunner) disabled() bool {
 	return r.options.Load().Disabled && r.controller.Migration().Legacy == ""
 }
 
-func (r *migrationRunner) active() lockcluster.System {
-	m := r.controller.Migration()
-	return m.Decides(m.Namespace)
-}
-
 // applySettings takes over the replicated settings that the node itself goes by.
 func (r *migrationRunner) applySettings(settings map[string]string) {
 	options := bridge.Decode(settings)
@@ -185,9 +183,12 @@ func (r *migrationRunner) tell(e health.RollbackEvent) {
 type switcher struct{ controller *controller.Controller }
 
 // State implements [health.Switcher].
-func (s switcher) State() bool {
+func (s switcher) State() bool { return s.controller.Leads() && s.enhanced() }
+
+// enhanced reports whether the enhanced system decides beside a legacy one.
+func (s switcher) enhanced() bool {
 	m := s.controller.Migration()
-	return m.Legacy != "" && s.controller.Leads() &&
+	return m.Legacy != "" &&
 		(m.Mode == lockcluster.ModeBlueGreen && m.Active == lockcluster.SystemEnhanced || m.Mode == lockcluster.ModeGradual)
 }
 

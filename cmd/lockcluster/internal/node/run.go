@@ -22,6 +22,7 @@ import (
 	"github.com/lockcluster/lockcluster/cmd/lockcluster/internal/config"
 	"github.com/lockcluster/lockcluster/compat/bridge"
 	"github.com/lockcluster/lockcluster/compat/resp"
+	"github.com/lockcluster/lockcluster/fsm/command"
 	"github.com/lockcluster/lockcluster/internal/backpressure"
 	"github.com/lockcluster/lockcluster/internal/buildinfo"
 	"github.com/lockcluster/lockcluster/internal/loglimit"
@@ -49,13 +50,13 @@ func Run(ctx context.Context, s config.Server, logOut io.Writer) error {
 	}
 	defer limitMemory()()
 	defer tuneHeap()()
-	defer tuneProcessors()()
 	undo := func() error { return nil }
 	if s.Settings.Embedded() == "" {
 		undo = storage.Unclaim(s.DataDir)
 	}
 	r := &runner{settings: s, logger: newLogger(logOut, s), registry: newRegistry()}
 	defer flushLog(r.logger)
+	defer logHangups(r.logger)()
 	quietRedis(r.logger)
 	if err := r.start(); err != nil { // a signal while the parts start is handled when they run
 		err = errors.Join(err, r.stop()) // stopping has time limits of its own
@@ -87,6 +88,9 @@ func (r *runner) announce(ctx context.Context) {
 	}
 	r.logger.Info("node listens", append(backend, "node_id", s.NodeID, "version", buildinfo.Get().Version, "data_dir", s.DataDir,
 		"grpc", s.GRPCAddr, "http", s.HTTPAddr, "resp", s.RESPAddr)...)
+	if s.BackendIgnored {
+		r.logger.Warn("a setting of the configuration is left out", "reason", bridge.BackendIgnored)
+	}
 	if files := backpressure.FilesMax(); files < filesFew {
 		r.logger.Warn("this process may open few files, so the node takes few clients", "node_id", s.NodeID, "files", files,
 			"redis_clients", backpressure.ConnectionsMax(files, backpressure.RedisShare), "advice", "raise LimitNOFILE of its unit, or ulimit -n")
@@ -100,7 +104,7 @@ func (r *runner) announce(ctx context.Context) {
 			r.logger.Warn("cluster key protects nothing yet", "err", err)
 		}
 		if err := r.security.checkCertificate(ctx); err != nil {
-			r.logger.Warn("certificate ends soon", "err", err)
+			r.logger.Warn("certificate needs attention", "err", err)
 		}
 	}
 	tick := time.NewTicker(readyPause)
@@ -194,6 +198,7 @@ type runner struct {
 	redis     *resp.Server  // the Redis protocol
 
 	others *otherNodes
+	health healthWatch
 }
 
 // start starts the parts. What has started when it fails is for stop.
@@ -234,6 +239,9 @@ func (r *runner) start() (err error) {
 	}
 	r.migration.start(r.node)
 	r.security.catchUp(r.node)
+	if err := r.startHealthWatch(); err != nil {
+		return err
+	}
 	members := r.singleMember
 	if r.raft != nil {
 		members = newMemberList(r.raft, s.NodeID).list
@@ -242,7 +250,7 @@ func (r *runner) start() (err error) {
 	// Redis servers of the cluster need that.
 	r.server, err = rpc.Open(rpc.Config{
 		GRPCAddr: s.GRPCAddr, HTTPAddr: s.HTTPAddr, Certificates: r.security.certificates, Users: r.security.users, OpenMetrics: s.OpenMetrics, Logger: r.logger, Registerer: r.registry, Gatherer: r.registry,
-		API: r.migration.api(), Console: console.Handler(r.page), Budget: memory,
+		API: r.migration.api(), Console: console.New(console.Config{Read: r.page, Connect: r.connect}), Budget: memory,
 		Debug: func() bool { return r.migration.options.Load().Features[bridge.FeatureDebug] },
 	}, r.system(reservations, readings))
 	if err != nil {
@@ -254,11 +262,14 @@ func (r *runner) start() (err error) {
 		Addr: s.RESPAddr, Certificates: r.security.certificates, Users: r.security.redis,
 		ExactRepoMatch: &s.ExactRepoMatch, RedactStoredCredentials: s.RedactCredentials,
 		Reservations: rpc.NewSharedReservations(s.NodeID, r.node, reservations, r.peers), Nodes: members, Budget: memory,
-		Readings: readings, OtherReadings: r.others.readings,
+		Readings: readings, OtherReadings: r.others.readings, Kept: &r.health.kept, Ready: r.server.Ready, Upgraded: r.upgraded,
 		Logger: r.logger, Registerer: r.registry, Version: buildinfo.Get().Version,
 	}, r.locks())
 	return err
 }
+
+// upgraded implements [resp.Config.Upgraded]. A single-process backend has no other nodes.
+func (r *runner) upgraded() bool { return r.raft == nil || r.raft.Level() >= command.LevelReplicas }
 
 // newPeers returns the connections to other nodes.
 func (r *runner) newPeers() *rpc.Peers {
@@ -341,6 +352,7 @@ func (r *runner) stop() error {
 	if r.server != nil {
 		errs = append(errs, closed("gRPC and HTTP servers", r.server.Close(ctx)))
 	}
+	r.health.stop()
 	// The legacy system before the node: whoever leads next may then have it.
 	if r.migration != nil {
 		errs = append(errs, closed("legacy system", r.migration.close()))

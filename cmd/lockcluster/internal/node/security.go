@@ -57,8 +57,18 @@ func newSecurity(s config.Server, renewed func(), logger *slog.Logger) (security
 func openCertificates(s config.Server, renewed func(), logger *slog.Logger) (*auth.Certificates, error) {
 	return auth.Open(auth.Options{
 		KeyFile: s.ClusterKeyFile, Node: s.NodeID, Hosts: hostsOf(s), CertFile: s.TLSCertFile, PrivateKeyFile: s.TLSKeyFile,
-		Plain: s.Insecure, Renewed: renewed, Logger: logger,
+		Advertised: advertisedHosts(s), Plain: s.Insecure, Renewed: renewed, Logger: logger,
 	})
+}
+
+// advertisedHosts returns the hosts to which the cluster sends clients of this node.
+func advertisedHosts(s config.Server) (hosts []string) {
+	for _, addr := range []string{s.GRPCAdvertise, s.HTTPAdvertise, s.RESPAdvertise} {
+		if host, _, err := net.SplitHostPort(addr); err == nil && !slices.Contains(hosts, host) {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
 }
 
 // warnExposed logs which files with secrets others may read.
@@ -76,6 +86,9 @@ const certificateWarning = 14 * 24 * time.Hour
 // checkCertificate reports that the files of key and certificate cannot be used any more, or that the certificate that
 // clients are shown ends soon, or has ended.
 func (s *security) checkCertificate(context.Context) error {
+	if err := s.certificates.CheckServed(); err != nil {
+		return fmt.Errorf("clients reject the certificate of --tls-cert-file: %w", err)
+	}
 	if problem := s.certificates.Problem(); problem != "" {
 		return fmt.Errorf("the node still uses what it has read before: %s", problem)
 	}
@@ -83,7 +96,7 @@ func (s *security) checkCertificate(context.Context) error {
 	if ends.IsZero() || time.Until(ends) > certificateWarning {
 		return nil
 	}
-	return fmt.Errorf("the certificate of --tls-cert-file ends on %s: put a new one in its place, the node reads it by itself", ends.UTC().Format(time.DateTime))
+	return fmt.Errorf("the certificate of --tls-cert-file, or an issuer in that file, expires on %s: put a new one in its place, the node reads it by itself", ends.UTC().Format(time.DateTime))
 }
 
 // halfWay reports whether the node has a key, and lets in who does not use it: a cluster learns to.

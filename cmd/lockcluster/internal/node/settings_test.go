@@ -45,6 +45,7 @@ var effects = map[string]func(s *settingSite) string{
 		return s.undecided("that time 2 times again")
 	},
 
+	enhancedPrefix + "retries": (*settingSite).retried,
 	enhancedPrefix + "enabled": func(s *settingSite) string {
 		s.set(migrationPrefix+"mode", "shadow")
 		s.set(enhancedPrefix+"enabled", "false")
@@ -233,6 +234,7 @@ var effects = map[string]func(s *settingSite) string{
 // Each setting either changes what a node does, or is refused with the reason why it
 // cannot.
 func TestEverySettingHasAnEffect(t *testing.T) {
+	testutil.Long(t)
 	known := map[string]bool{}
 	for _, setting := range bridge.Settings() {
 		known[setting.Name] = true

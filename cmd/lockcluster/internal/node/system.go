@@ -24,26 +24,15 @@ const leaderPause = 10 * time.Millisecond
 // system is what the gRPC server serves.
 func (r *runner) system(reservations rpc.Reservations, readings rpc.Readings) rpc.System {
 	s := rpc.System{
-		NodeID: r.settings.NodeID, Node: r.locks(), Cluster: membership{r}, Backup: backup{r}, Reservations: reservations, Readings: readings,
+		NodeID: r.settings.NodeID, Node: planBinder{r.locks(), r.logger}, Cluster: membership{r}, Backup: backup{r}, Reservations: reservations, Readings: readings,
 		Controller: r.migration.controller, Migration: migrationServer{r.migration, r.node, r.errOneSystem()},
-		Checks: []rpc.Check{
-			{Name: "cluster", Run: func(context.Context) error { return r.node.Ready() }},
-			{Name: "disk", Advisory: true, Run: func(context.Context) error { return r.node.DiskFull() }},
-			// Without it requests wait and fail on every node alike: to take all of
-			// them away would only hide their errors.
-			{Name: "legacy", Advisory: true, Run: r.migration.legacy.last},
-		},
-	}
-	if r.security.certificates != nil {
-		s.Checks = append(s.Checks, rpc.Check{Name: "certificate", Advisory: true, Run: r.security.checkCertificate},
-			rpc.Check{Name: "security", Advisory: true, Run: r.security.checkRequired})
+		Checks: r.checks(),
 	}
 	if r.raft != nil {
-		s.Peer = r.raft
+		s.Peer = reportingPeer{r.raft, r}
 	}
 	if r.audit != nil {
 		s.Audit = r.audit
-		s.Checks = append(s.Checks, rpc.Check{Name: "audit", Advisory: true, Run: r.audit.Check})
 	}
 	return s
 }
@@ -58,6 +47,7 @@ const countTimeout = time.Second
 func (m membership) Status(ctx context.Context, local bool) (lockcluster.ClusterStatus, error) {
 	out, err := m.status(ctx, local)
 	if err == nil {
+		out.Notes = append(out.Notes, m.healthNotes(ctx, m.reports(ctx, &out, local))...)
 		out.Notes = append(out.Notes, m.maintenances(ctx)...)
 	}
 	if err == nil && out.CommandLocks > 0 {
@@ -103,8 +93,12 @@ func (m membership) maintenances(ctx context.Context) (texts []string) {
 		case len(texts) == maintenancesShown:
 			more++
 		default:
+			scope := one.Scope()
+			if one.Freeze {
+				scope += ", and agents refuse applies there,"
+			}
 			texts = append(texts, fmt.Sprintf("nobody gets a lock of %s during the maintenance that %s began at %sZ: %s",
-				one.Scope(), one.Actor, one.Since.UTC().Format(time.DateTime), one.Reason))
+				scope, one.Actor, one.Since.UTC().Format(time.DateTime), one.Reason))
 		}
 		return true
 	})
@@ -114,7 +108,7 @@ func (m membership) maintenances(ctx context.Context) (texts []string) {
 	return texts
 }
 
-// status is Status without the maintenances, which are no problem of the cluster.
+// status is Status without the health checks, and without the maintenances, which are no problem of the cluster.
 func (m membership) status(ctx context.Context, local bool) (lockcluster.ClusterStatus, error) {
 	sees := maySee(ctx)
 	if local { // no question to another node outlives its context
@@ -138,19 +132,11 @@ func (m membership) status(ctx context.Context, local bool) (lockcluster.Cluster
 		Mode: migration.Mode.String(), ActiveSystem: migration.Decides(migration.Namespace).String(), Epoch: state.GetStats(view).LastToken.Epoch, Version: buildinfo.Get().Version,
 	}
 	if m.migration.disabled() {
-		out.Mode, out.ActiveSystem, out.Notes = modeDisabled, "", []string{errDisabled.Error()}
+		out.Mode, out.ActiveSystem = modeDisabled, ""
 	}
 	_, out.LeaderGRPCAddr = m.node.Leader()
-	if why := m.node.Ready(); s.Leader == "" && why != nil && why != lockcluster.ErrNoLeader { //nolint:errorlint // that one alone says nothing new
-		out.Notes = append(out.Notes, why.Error())
-	}
 	if migration.Legacy != "" && sees(migration.Namespace) {
 		out.LegacyNamespace, out.GradualEpoch, out.GradualBase = migration.Namespace, migration.GradualEpoch, migration.Active.String()
-	}
-	if migration.Mode == lockcluster.ModeGradual && sees(migration.Namespace) {
-		if err := m.migration.legacy.last(ctx); err != nil { // in the other modes its locks are missed below
-			out.Notes = append(out.Notes, err.Error())
-		}
 	}
 	stats := state.GetStats(view)
 	out.Locks, out.CommandLocks, out.Documents = stats.Locks, stats.CommandLocks, stats.Documents
