@@ -3,7 +3,7 @@ module github.com/lockcluster/lockcluster/compat/atlantis
 go 1.26.5
 
 require (
-	github.com/lockcluster/lockcluster v0.0.0-00010101000000-000000000000
+	github.com/lockcluster/lockcluster v0.0.0-20261228080013-d3d6c7f58a39
 	github.com/redis/go-redis/v9 v9.23.0
 	github.com/runatlantis/atlantis v0.47.1
 	go.etcd.io/bbolt v1.5.0
@@ -144,4 +144,6 @@ require (
 	google.golang.org/protobuf v1.36.12 // indirect
 )
 
+// Importers ignore the replacement and get the required version, which must be a commit on main that
+// this module compiles against. TestProgramsOfReleases checks it.
 replace github.com/lockcluster/lockcluster => ../..

@@ -252,7 +252,12 @@ func TestRunWithoutPullHasNoLockOfOwnerID(t *testing.T) {
 	}
 	run := projectLock("acme/app", ".", 0)
 	for name, d := range map[string]db.Database{"Redis": stock, "gRPC": ours} {
-		if got, held, err := d.TryLock(run); got || err != nil || held.Pull.Num == run.Pull.Num || held.Pull.Author != "ci" {
+		got, held, err := d.TryLock(run)
+		refused := err == nil && held.Pull.Num != run.Pull.Num && held.Pull.Author == "ci"
+		if name == "Redis" { // only an error can name the owner in the pull request
+			refused = err != nil && strings.Contains(err.Error(), "LOCKED held by") && strings.Contains(err.Error(), "ci")
+		}
+		if got || !refused {
 			t.Errorf("%s: TryLock: %t, held by %d of %s, %v", name, got, held.Pull.Num, held.Pull.Author, err)
 		}
 		if freed, err := d.UnlockByPull("acme/app", run.Pull.Num); len(freed) > 0 || err != nil {
@@ -261,7 +266,7 @@ func TestRunWithoutPullHasNoLockOfOwnerID(t *testing.T) {
 		if freed, err := d.UnlockIfOwnedByPull(run.Project, "default", run.Pull.Num); freed != nil || err != nil {
 			t.Errorf("%s: UnlockIfOwnedByPull: %v, %v", name, freed, err)
 		}
-		if held, err := d.GetLock(run.Project, "default"); held == nil || err != nil {
+		if held, err := d.List(); len(held) != 1 || err != nil {
 			t.Errorf("%s: the lock is gone, %v", name, err)
 		}
 	}

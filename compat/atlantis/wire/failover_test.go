@@ -220,6 +220,7 @@ func (u *user) after(event string, limit time.Duration) {
 // An Atlantis whose --redis-host has the addresses of all nodes goes on with the next node when one dies, and no lock
 // is lost or granted twice. With LOCKCLUSTER_CLUSTER_ADDRESSES=1 the same is measured with --redis-cluster-addresses.
 func TestNodeDies(t *testing.T) {
+	testutil.Long(t)
 	m := startMachines(t)
 	if err := os.Mkdir(filepath.Join(m.dir, "ca"), 0o755); err != nil {
 		t.Fatal(err)

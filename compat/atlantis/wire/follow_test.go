@@ -12,6 +12,7 @@ import (
 	"github.com/runatlantis/atlantis/server/core/boltdb"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 	"github.com/lockcluster/lockcluster/migration"
 )
 
@@ -73,6 +74,7 @@ func (s *seenWindow) apply(_ context.Context, plan *migration.Plan, _ migration.
 // followed: never a state that Atlantis was not in, never back, the last state
 // in the end, and the lag is told.
 func TestFollowWhileAtlantisWrites(t *testing.T) {
+	testutil.Long(t)
 	t.Run("few locks", func(t *testing.T) { followWindow(t, t.TempDir(), 0) })
 	t.Run("10000 others", func(t *testing.T) {
 		file, others := generate(t, 10_000)

@@ -17,6 +17,7 @@ import (
 	"github.com/runatlantis/atlantis/server/events/models"
 
 	"github.com/lockcluster/lockcluster/compat/atlantis"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // importReport is the part of `import -o json` that the tests need.
@@ -56,6 +57,7 @@ func runImport(t *testing.T, tg target, file string, extra ...string) (importRep
 // releases one, so what is imported must be a prefix of what it took, and at
 // least what it had taken when the import began.
 func TestImportWhileAtlantisWrites(t *testing.T) {
+	testutil.Long(t)
 	tg := startCluster(t)
 	dir := t.TempDir()
 	db, err := boltdb.New(dir)

@@ -29,6 +29,7 @@ import (
 // code in other processes, and stays with its new holder; or it was released, and stays
 // free. LOCKCLUSTER_LATE_RUNS says how often.
 func TestLateWrites(t *testing.T) {
+	testutil.Long(t)
 	runs := setting(t, "LOCKCLUSTER_LATE_RUNS", 12)
 	rnd := testutil.Rand(t)
 	l := newLink(t)

@@ -22,6 +22,7 @@ import (
 	"github.com/lockcluster/lockcluster/backends"
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 const legacyNS = lockcluster.DefaultNamespace
@@ -271,6 +272,7 @@ func TestLegacyBoltStockUnlocks(t *testing.T) {
 // A Redis that lockcluster's backend and a stock Atlantis use at the same time
 // shows both the same after every step of either.
 func TestLegacyRedisTogether(t *testing.T) {
+	testutil.Long(t)
 	tg := startRedis(t)
 	stock, err := redis.NewWithConfig(tg.config(t, 0))
 	if err != nil {

@@ -97,10 +97,8 @@ func launchCluster(t *testing.T, more ...string) target {
 func buildBinary(t *testing.T) string {
 	t.Helper()
 	bin := filepath.Join(t.TempDir(), "lockcluster")
-	build := exec.Command("go", "build", "-o", bin, "./cmd/lockcluster")
-	build.Dir = "../../.."
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build lockcluster: %v\n%s", err, out)
+	if err := testutil.BuildCommand("../../..", bin); err != nil {
+		t.Fatal(err)
 	}
 	return bin
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/runatlantis/atlantis/server/core/redis"
+
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // raceKeys is how many keys the largest race has; the others have a tenth, but see [losersMin].
@@ -142,6 +144,7 @@ func forEach(n, atATime int, f func(k int)) {
 // Two Atlantis processes on two nodes that try one lock at the same moment
 // never both get it; the loser is told the winner.
 func TestRaceTryLock(t *testing.T) {
+	testutil.Long(t)
 	tg := startCluster(t)
 	t.Run("2 contenders", func(t *testing.T) { raceTryLock(t, tg, raceKeys(t), 2).mustBeSafe(t) })
 	t.Run("8 contenders", func(t *testing.T) { raceTryLock(t, tg, raceKeys(t)/10, 8).mustBeSafe(t) })
@@ -152,6 +155,7 @@ func TestRaceTryLock(t *testing.T) {
 // The same races on plain Redis grant locks twice: the races do race, and this
 // is what the cluster is for.
 func TestRaceBaselineRedis(t *testing.T) {
+	testutil.Long(t)
 	tg := startRedis(t)
 	keys := raceKeys(t)
 	for name, ta := range map[string]*tally{
@@ -258,6 +262,7 @@ func (ta *tally) note(f func()) {
 // whose name begins alike. (On a real Redis Cluster, Atlantis v0.47.1 sees one
 // shard.)
 func TestClusterMode(t *testing.T) {
+	testutil.Long(t)
 	tg := startCluster(t)
 	w := startWorker(t, redis.Config{ClusterAddresses: tg.servers})
 	const locks = 300
@@ -298,6 +303,7 @@ func lockAndUnlock(w *worker, path string, pull int) error {
 // the same few locks again and again through a pool of ten connections.
 // LOCKCLUSTER_PAIRS says how often.
 func TestUnlockThroughPool(t *testing.T) {
+	testutil.Long(t)
 	pairs := setting(t, "LOCKCLUSTER_PAIRS", 2000)
 	tg := startCluster(t)
 	t.Setenv("GOMAXPROCS", "1") // go-redis has ten connections for each processor

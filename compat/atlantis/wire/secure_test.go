@@ -18,6 +18,7 @@ import (
 // who they are. One with a wrong token, or without TLS, is told at start what is wrong. One with a viewer's
 // token lists the locks, and takes none.
 func TestSecuredNodes(t *testing.T) {
+	testutil.Long(t)
 	tg := launchCluster(t, "--secure")
 	testutil.WaitFor(t, time.Minute, func() error { // it is written when all nodes serve
 		_, err := os.Stat(filepath.Join(tg.dir, "atlantis.token"))
