@@ -37,6 +37,7 @@ func lockValue(pull int) string {
 // The shipped image and Compose file bring up a cluster whose locks outlive a
 // node, and whose containers behave.
 func TestThreeNodes(t *testing.T) {
+	testutil.Long(t)
 	compose := composeCommand(t)
 	p := start(t, compose, buildImage(t))
 	c := cluster{containers: map[string]string{}, servers: map[string]*redis.Client{}}
@@ -141,6 +142,7 @@ func (c cluster) containersBehave(t *testing.T) {
 // needs an image with Go: LOCKCLUSTER_TEST_BUILDER_IMAGE, or the Dockerfile's
 // own where it is on this machine already. It also needs the module proxy.
 func TestWholeDockerfile(t *testing.T) {
+	testutil.Long(t)
 	composeCommand(t)
 	builder := os.Getenv("LOCKCLUSTER_TEST_BUILDER_IMAGE")
 	if builder == "" {

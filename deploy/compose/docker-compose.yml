@@ -14,13 +14,13 @@
 # An Atlantis needs a user, and the certificates by which it knows the nodes:
 #
 #   (umask 077; docker-compose -f deploy/compose/docker-compose.yml exec -T n1 lockcluster user add atlantis --role client > atlantis.token)
-#   mkdir ca && docker-compose -f deploy/compose/docker-compose.yml exec -T n1 lockcluster tls ca > ca/ca.pem
+#   mkdir ca && docker-compose -f deploy/compose/docker-compose.yml exec -T n1 lockcluster tls ca --name locks,localhost > ca/ca.pem
 #   export SSL_CERT_DIR=$PWD/ca ATLANTIS_REDIS_PASSWORD="$(cat atlantis.token)"
 #
 # In the network below the name "locks" has the addresses of all nodes, so that Atlantis goes on when one dies. On this
 # machine it uses one node:
 #   in the network below:   --locking-db-type=redis --redis-tls-enabled --redis-host=locks
-#   on this machine:        --locking-db-type=redis --redis-tls-enabled --redis-host=127.0.0.1
+#   on this machine:        --locking-db-type=redis --redis-tls-enabled --redis-host=localhost
 #
 # Set in the environment or in a file .env beside this one, if need be:
 #   NODE_IMAGE          the image to build and run   (lockcluster:local)

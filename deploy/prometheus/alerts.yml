@@ -1,5 +1,5 @@
-# Alerts on the migration between Atlantis's own locks and the cluster. Load this
-# file by rule_files; alerts_test.yml says when each of them fires.
+# Alerts on the migration, the cluster and the agents; docs/ALERTS.md is their runbook.
+# Load this file by rule_files; the *_test.yml files say when each alert fires.
 groups:
   - name: lock-compatibility
     rules:
@@ -129,6 +129,18 @@ groups:
             Its pull request may have been forgotten. The page of any node, at "/", shows the oldest locks first; close the pull
             request, or "lockcluster locks force-release KEY --reason TEXT".
 
+      # Only the node that received the DEL counts it. A client may still retry one that failed.
+      - alert: UnlockLeftLock
+        expr: max(lockcluster_locks_left_after_unlock) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A lock is still held after an unlock
+          description: >-
+            Atlantis may have reported the unlock as successful. The page of any node, at "/", lists the lock and its holder.
+            If that pull request was unlocked, merged or closed, unlock it again.
+
       - alert: LockWaitTooLong
         expr: time() - min by (namespace) (lockcluster_oldest_wait_started_timestamp_seconds) > 1800
         for: 5m
@@ -151,3 +163,99 @@ groups:
           description: >-
             Clients refuse the node then. Put a new certificate in the place of --tls-cert-file and --tls-key-file: the node
             reads it by itself.
+
+  # These rules assume that one Prometheus scrapes one cluster.
+  - name: lockcluster-raft
+    rules:
+      - alert: NoLeader
+        expr: max(lockcluster_raft_is_leader) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The lock cluster has no leader
+          description: Locks cannot be acquired or released. Start the nodes that "lockcluster cluster status" shows as unreachable.
+
+      # Compares with the past, because service discovery drops the target of a deleted pod.
+      - alert: NodeMissing
+        expr: (count(lockcluster_raft_term) or vector(0)) < max_over_time(count(lockcluster_raft_term)[1d:5m])
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Fewer lock nodes report metrics than in the last 24 hours
+          description: Another failure may lose quorum. Run "lockcluster cluster status".
+
+      - alert: FrequentLeaderChanges
+        expr: max(increase(lockcluster_raft_leader_changes_total[15m])) > 5
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: The leader changed more than 5 times in 15 minutes
+          description: Requests wait during each election. Check the nodes' disk latency, CPU and network.
+
+      - alert: StateHashMismatch
+        expr: increase(lockcluster_state_hash_mismatch_total[1h]) > 0
+        for: 0s
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} found a node with a different state
+          description: A node that differs from the majority stops itself. Keep its data directory, and replace it.
+
+  - name: lockcluster-agents
+    rules:
+      - alert: AtlantisReplicaMissing
+        expr: (max(lockcluster_agent_replicas) or vector(0)) < max_over_time(max(lockcluster_agent_replicas)[1d:5m])
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Fewer Atlantis replicas run than in the last 24 hours
+          description: Run "lockcluster replicas list", and read the missing agent's log.
+
+      - alert: ApplyInterrupted
+        expr: sum(increase(lockcluster_agent_applies_interrupted_total[15m])) > 0
+        for: 0s
+        labels:
+          severity: critical
+        annotations:
+          summary: An Atlantis replica failed during an apply
+          description: The outcome is unknown. "lockcluster pulls list" shows the pull request as apply-unknown.
+
+      - alert: WebhooksRejected
+        expr: sum by (result) (increase(lockcluster_agent_webhooks_total{result=~"full|unavailable"}[15m])) > 0
+        for: 0s
+        labels:
+          severity: critical
+        annotations:
+          summary: Agents could not store webhooks ({{ $labels.result }})
+          description: Fix the cause in the agents' logs, then redeliver the failed webhooks in the forge.
+
+      - alert: WebhooksNotDelivered
+        expr: sum by (outcome) (increase(lockcluster_agent_events_total{outcome=~"expired|unreadable|unknown"}[15m])) > 0
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: Stored webhooks may not have reached Atlantis ({{ $labels.outcome }})
+          description: The agents' logs name the pull requests. Check each, and repeat its command.
+
+      - alert: InboxBacklog
+        expr: max(lockcluster_agent_inbox_entries) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The webhook inbox has not been empty for 15 minutes
+          description: Run "lockcluster pulls list" to see which pull requests wait, and why.
+
+      - alert: PlanCopiesFailing
+        expr: increase(lockcluster_agent_plan_copy_failures_total[10m]) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Agent {{ $labels.instance }} cannot copy plans to another replica
+          description: A takeover would have to plan again. The agent's log has the reason.

@@ -22,6 +22,7 @@ import (
 	"github.com/lockcluster/lockcluster/compat/health"
 	"github.com/lockcluster/lockcluster/fsm/command"
 	"github.com/lockcluster/lockcluster/fsm/state"
+	"github.com/lockcluster/lockcluster/internal/kept"
 	"github.com/lockcluster/lockcluster/internal/testutil"
 	"github.com/lockcluster/lockcluster/rpc"
 )
@@ -83,16 +84,19 @@ func run(t *testing.T, args ...string) string {
 
 // Promtool accepts the alert rules, and their unit tests pass.
 func TestAlertRulesPassPromtool(t *testing.T) {
-	if out := run(t, "check", "rules", rulesFile); !strings.Contains(out, "SUCCESS: 12 rules found") {
+	if out := run(t, "check", "rules", rulesFile); !strings.Contains(out, "SUCCESS: 23 rules found") {
 		t.Errorf("check rules:\n%s", out)
 	}
-	if out := run(t, "test", "rules", testsFile); !strings.Contains(out, "SUCCESS") {
-		t.Errorf("test rules:\n%s", out)
+	for _, file := range []string{testsFile, "availability_test.yml"} {
+		if out := run(t, "test", "rules", file); !strings.Contains(out, "SUCCESS") {
+			t.Errorf("test rules:\n%s", out)
+		}
 	}
 }
 
 // The unit tests notice a threshold or a duration that is another.
 func TestAlertTestsCanFail(t *testing.T) {
+	testutil.Long(t)
 	tool := promtool()
 	if tool == "" {
 		t.Skip("THE TESTS OF THE ALERT RULES WERE NOT TESTED: promtool is missing; tools/test-deps.sh installs it (Debian package prometheus)")
@@ -217,7 +221,7 @@ func TestAlertRulesUseExistingSeries(t *testing.T) {
 	locks.Read(stateWithQueue(t))
 	log := audit.Open(t.TempDir(), false, slog.New(slog.DiscardHandler))
 	defer log.Close()
-	reg.MustRegister(rpc.NewCertificateExpiry(time.Now), log.Metric())
+	reg.MustRegister(rpc.NewCertificateExpiry(time.Now), log.Metric(), new(kept.Table).Metric())
 	rec.Observe(lockcluster.SystemEnhanced, "acquire", time.Millisecond, false)
 	addr := fmt.Sprintf("127.0.0.1:%d", testutil.FreePorts(t, 1)[0])
 	node, err := cluster.Open(cluster.Config{
@@ -252,7 +256,8 @@ func TestAlertRulesUseExistingSeries(t *testing.T) {
 			t.Errorf("%s names %d series", file, len(found))
 		}
 		for _, m := range found {
-			if !exported[m[1]+"/"+m[2]] {
+			// The agent's TestMonitoringUsesLiveMetrics finds the agents' series.
+			if !exported[m[1]+"/"+m[2]] && !strings.HasPrefix(m[1], "lockcluster_agent_") {
 				t.Errorf("%s names %s, which no node exports", file, m[0])
 			}
 		}

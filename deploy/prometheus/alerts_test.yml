@@ -310,6 +310,30 @@ tests:
         alertname: AuditLogFailing
         exp_alerts: []
 
+  - name: an unlock leaves its lock
+    interval: 15s
+    input_series:
+      - series: lockcluster_locks_left_after_unlock{instance="n1"}
+        values: 0x3 1x11 0x4
+      - series: lockcluster_locks_left_after_unlock{instance="n2"}
+        values: 0x20
+    alert_rule_test:
+      - eval_time: 1m45s
+        alertname: UnlockLeftLock
+        exp_alerts: []
+      - eval_time: 2m15s
+        alertname: UnlockLeftLock
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: A lock is still held after an unlock
+              description: >-
+                Atlantis may have reported the unlock as successful. The page of any node, at "/", lists the lock and its holder.
+                If that pull request was unlocked, merged or closed, unlock it again.
+      - eval_time: 4m30s
+        alertname: UnlockLeftLock
+        exp_alerts: []
+
   # promtool counts the time from 0: the lock was taken 5 minutes less than a week before.
   - name: a lock is held for a week
     interval: 1m

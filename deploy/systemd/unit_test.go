@@ -51,14 +51,14 @@ func TestSystemdAcceptsTheUnit(t *testing.T) {
 // The directory that the unit makes is the one that the guide has its reader set.
 func TestUnitMakesTheDataDirectoryOfTheGuide(t *testing.T) {
 	made := regexp.MustCompile(`(?m)^StateDirectory=(.+)$`).FindStringSubmatch(readFile(t, unit))
-	if made == nil || !strings.Contains(readFile(t, "../../docs/MIGRATION.md"), "\nLOCKCLUSTER_DATA_DIR=/var/lib/"+made[1]+"\n") {
+	if made == nil || !strings.Contains(readFile(t, "../../docs/migration/setup.md"), "\nLOCKCLUSTER_DATA_DIR=/var/lib/"+made[1]+"\n") {
 		t.Errorf("the unit makes %q", made)
 	}
 }
 
 // The data directory of a new node, as the runbook has it, is one that the unit is told to make.
 func TestUnitMakesTheNextDataDirectory(t *testing.T) {
-	text := readFile(t, "../../docs/OPERATIONS.md")
+	text := readFile(t, "../../docs/operations/nodes.md")
 	made := regexp.MustCompile("`StateDirectory=(.+?)`").FindStringSubmatch(text)
 	if made == nil || !strings.Contains(text, "`LOCKCLUSTER_DATA_DIR=/var/lib/"+made[1]+"`") {
 		t.Errorf("the unit makes %q", made)
