@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 func mustBuild(t *testing.T) string {
@@ -58,6 +60,7 @@ func TestBadFlags(t *testing.T) {
 // After Ctrl-C, and even after kill -9 of the benchmark, no peer runs on and,
 // but for the kill, no data is left.
 func TestNoOrphans(t *testing.T) {
+	testutil.Long(t)
 	bin := mustBuild(t)
 	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGKILL} {
 		t.Run(sig.String(), func(t *testing.T) {

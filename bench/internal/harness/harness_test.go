@@ -62,25 +62,29 @@ func TestVariantsAreComparedWithThePlainOne(t *testing.T) {
 			t.Errorf("%s: ratio %v to %s, want %v", row.System, row.Throughput.Median, row.Reference, want)
 		}
 	}
-	if at := slices.IndexFunc(r.Targets, func(v TargetResult) bool { return v.System == "next-grpc" }); at < 0 || r.Targets[at].Pass {
-		t.Errorf("targets %+v, want that 0.9 is too slow for another version", r.Targets)
+	if slices.ContainsFunc(r.Targets, func(v TargetResult) bool { return v.To != Reference }) {
+		t.Errorf("targets %+v, want only comparisons with etcd", r.Targets)
 	}
 }
 
-// A target of "at most" fails when the ratio is above it, and systems that are
-// not ours are not checked.
+// The only pass mark is to be ahead of etcd, by any margin and in every workload.
+// Systems that are not ours, or did not run beside etcd, are not checked.
 func TestEvaluate(t *testing.T) {
-	slow := &Spread{Median: 1.2}
+	more, same, less := &Spread{Median: 1.01}, &Spread{Median: 1}, &Spread{Median: 0.99}
 	vs := evaluate([]Row{
-		{Workload: "list-1", System: "lockcluster-grpc", Latency: slow},
-		{Workload: "list-1", System: "redis", Latency: slow},
-		{Workload: "pairs-1", System: "lockcluster-redis", Throughput: slow, TryLock: &Spread{Median: 0.9}},
+		{Workload: "pairs-256", System: "lockcluster-stream", Throughput: more, Latency: more},
+		{Workload: "pairs-3", System: "lockcluster-grpc", Throughput: same, Latency: less},
+		{Workload: "read-1", System: "lockcluster-redis", Throughput: less, Latency: less},
+		{Workload: "list-1", System: "lockcluster-grpc", Throughput: more, Latency: more},
+		{Workload: "handoff-16", System: "lockcluster-stream", Throughput: less, Latency: less},
+		{Workload: "list-1", System: "redis", Throughput: less, Latency: more},
+		{Workload: "pairs-1", System: "lockcluster-grpc"},
 	})
 	var got []string
 	for _, v := range vs {
-		got = append(got, v.System+" "+v.What+map[bool]string{true: " pass", false: " fail"}[v.Pass])
+		got = append(got, v.Workload+map[bool]string{true: " pass", false: " fail"}[v.Pass])
 	}
-	want := "lockcluster-redis pairs/s pass, lockcluster-redis TryLock p50 pass, lockcluster-grpc list p50 fail"
+	want := "pairs-256 pass, pairs-3 fail, read-1 fail, list-1 fail, handoff-16 pass"
 	if strings.Join(got, ", ") != want {
 		t.Errorf("got %v\nwant %s", got, want)
 	}

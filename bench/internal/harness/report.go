@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"text/tabwriter"
-
-	"github.com/lockcluster/lockcluster/bench/internal/system"
 )
 
 // WriteJSON writes the whole result.
@@ -24,6 +22,9 @@ func (r *Result) WriteTable(w io.Writer, workloads []Workload) error {
 		if err := r.writeWorkload(w, wl); err != nil {
 			return err
 		}
+	}
+	if err := r.writeFootprints(w); err != nil {
+		return err
 	}
 	return r.writeTargets(w)
 }
@@ -98,15 +99,15 @@ func ratioText(s *Spread) string {
 
 func (r *Result) writeTargets(w io.Writer) error {
 	if len(r.Targets) == 0 {
-		fmt.Fprintf(w, "\nNo target was compared: that needs a %s* system and %s in one run, or a %s-* or %s-* system beside it.\n", oursPrefix, Reference, system.SecuredPrefix, system.NextPrefix)
+		fmt.Fprintf(w, "\nNo target was compared: that needs a %s* system and %s in one run.\n", oursPrefix, Reference)
 		return nil
 	}
-	fmt.Fprintf(w, "\n== targets (ratio in the same round, median over the rounds)\n")
+	fmt.Fprintf(w, "\n== target: ahead of etcd (ratio in the same round, median over the rounds)\n")
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, v := range r.Targets {
-		sign, word := ">=", "PASS"
+		sign, word := ">", "PASS"
 		if v.AtMost {
-			sign = "<="
+			sign = "<"
 		}
 		if !v.Pass {
 			word = "FAIL"

@@ -28,6 +28,7 @@ type Result struct {
 	CellSeconds float64        `json:"cell_seconds"`
 	Systems     []SystemInfo   `json:"systems"`
 	Cells       []Cell         `json:"cells"`
+	Footprints  []Footprint    `json:"footprints,omitempty"`
 	Noise       []Noise        `json:"noise"`
 	Rows        []Row          `json:"rows"`
 	Targets     []TargetResult `json:"targets"`

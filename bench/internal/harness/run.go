@@ -56,7 +56,7 @@ func (p Plan) measure(ctx context.Context, res *Result, listed []*system.Lock) e
 		// Not before it is needed: what comes first finds the systems empty.
 		if w.needsData() && !loaded {
 			loaded = true
-			if err := p.loadAll(ctx, listed); err != nil {
+			if err := p.loadAll(ctx, res, listed); err != nil {
 				return err
 			}
 		}
@@ -124,12 +124,17 @@ func (p Plan) startAll(ctx context.Context, ds []system.Deployment) error {
 	return nil
 }
 
-func (p Plan) loadAll(ctx context.Context, listed []*system.Lock) error {
+func (p Plan) loadAll(ctx context.Context, res *Result, listed []*system.Lock) error {
 	for _, d := range p.deployments() {
 		p.say("storing %d locks in %s", len(listed), d.Name())
 		if err := d.Load(ctx, listed); err != nil {
 			return fmt.Errorf("store %d locks in %s: %w", len(listed), d.Name(), err)
 		}
+		f, err := footprintOf(d, filepath.Join(p.Dir, d.Name()))
+		if err != nil {
+			return err
+		}
+		res.Footprints = append(res.Footprints, f)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster/bench/internal/system"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // exclusive tells which systems release a lock only for the client that took
@@ -48,6 +49,7 @@ func TestSelect(t *testing.T) {
 
 // Every system means the same by the four operations, as far as it can.
 func TestSystemsMeanTheSame(t *testing.T) {
+	testutil.Long(t)
 	bin := filepath.Join(t.TempDir(), "lockcluster")
 	build := exec.Command("go", "build", "-o", bin, "./cmd/lockcluster")
 	build.Dir = "../../.."
