@@ -11,13 +11,18 @@ GO       ?= go
 MODULE   := github.com/lockcluster/lockcluster
 BIN      := $(CURDIR)/.bin
 FUZZTIME ?= 60s
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
 # How test results are shown; "testname" or "standard-verbose" show every test.
 TESTFORMAT ?= standard-quiet
 # More flags for go test, e.g. TESTFLAGS='-run TestX -count=1'.
 TESTFLAGS ?=
 # What to test, e.g. PKGS=./fsm/...; the nested modules only with the default
 PKGS ?= ./...
+# Packages, and parallel tests in each, that run at once. Most tests wait more than they compute.
+TESTJOBS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 2)))
 
+# Go files added after this commit must pass golangci-lint.
+LINT_BASE := d3d6c7f
 GOLANGCI_VERSION := v2.15.0
 GOLANGCI = $(firstword $(wildcard $(BIN)/golangci-lint $(shell $(GO) env GOPATH)/bin/golangci-lint) $(BIN)/golangci-lint)
 
@@ -34,7 +39,31 @@ NESTED := $(patsubst %/go.mod,%,$(wildcard compat/atlantis/go.mod bench/go.mod))
 # The tests of bench/ compare with etcd. Built before them, it takes none of their time.
 ETCD := (cd bench/etcd && $(GO) build -o $(BIN)/etcd go.etcd.io/etcd/server/v3)
 
-TEST := $(BIN)/gotestsum --format $(TESTFORMAT) --
+# Stock Atlantis, for internal/atlantistest. It goes into Go's build cache, also before the tests.
+ATLANTIS := $(GO) -C tools/atlantis tool -n atlantis >/dev/null
+
+# Helm and nfpm, for the long tests of deploy/. Likewise.
+PACKAGERS := tools/helm.sh -exec=true; $(GO) -C tools/nfpm tool -n nfpm >/dev/null
+
+# The modules that PKGS selects.
+TESTED = . $(if $(filter ./...,$(PKGS)),$(NESTED))
+
+# "make vet" runs vet. The timeouts below are per package, several times what two cores need.
+TEST := $(BIN)/gotestsum --format $(TESTFORMAT) -- -vet=off
+LONG := $(CURDIR)/tools/long-tests.sh
+
+# Leaves the long tier out of the list of skipped tests, so that those that cannot run here stand out.
+HIDE_LONG := sed '/^=== SKIP/{N;/long test: make test-all/{N;d;};}'
+
+# The concurrent packages: all but those whose tests are sequential or only drive other processes.
+SEQUENTIAL := fsm|fsm/command|compat|compat/bridge|cmd/lockcluster|deploy/.*|internal/(archtest|atlantistest|boltfile|e2e|history)
+CONCURRENT = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(PKGS) | grep -vxE '$(MODULE)/($(SEQUENTIAL))')
+
+# The packages whose quick tests take longest. They start first.
+SLOWEST = $(if $(filter ./...,$(PKGS)),./migration/controller ./cluster ./backends)
+
+# The race detector needs cgo.
+RACE := CGO_ENABLED=1 $(TEST) -race -exec "'$(CURDIR)/tools/race-exec.sh'"
 
 .PHONY: help
 help: ## list the targets
@@ -47,15 +76,34 @@ help: ## list the targets
 build: ## build the lockcluster binary into the current folder
 	$(GO) build -ldflags '$(LDFLAGS)' -o lockcluster ./cmd/lockcluster
 
+.PHONY: build-macos
+build-macos: ## check that the main module and its tests compile for macOS
+	GOOS=darwin GOARCH=arm64 $(GO) list -export -test $$($(GO) list ./... | grep -v /internal/e2e$$) >/dev/null # its tests need Linux
+	GOOS=darwin GOARCH=arm64 $(GO) build -o /dev/null ./cmd/lockcluster
+
+.PHONY: dist
+dist: ## build archives, deb and rpm packages and checksums for PLATFORMS into dist/
+	GOFLAGS="$$($(GO) env GOFLAGS) -trimpath" tools/dist.sh dist '$(VERSION)' $(PLATFORMS)
+
 .PHONY: dev
 dev: ## build, then run three nodes on this machine until Ctrl-C
 	@echo "building lockcluster; the first time this takes a minute or two ..."
 	@$(MAKE) --no-print-directory build
 	@exec ./lockcluster dev
 
+.PHONY: demo
+demo: ## run two Atlantis replicas and a fake GitHub on this machine: plan, kill the owner, apply
+	@echo "building lockcluster and Atlantis; the first time this takes several minutes ..."
+	@$(GO) build -o $(BIN)/ ./cmd/lockcluster ./deploy/demo
+	@atlantis=$${LOCKCLUSTER_ATLANTIS:-$$($(GO) -C tools/atlantis tool -n atlantis)}; exec $(BIN)/demo $(BIN)/lockcluster "$$atlantis"
+
 .PHONY: proto
 proto: tools ## regenerate the protobuf code (needs protoc 3.21: apt-get install protobuf-compiler)
 	tools/proto.sh $(BIN) .
+
+.PHONY: docs
+docs: ## regenerate docs/reference from the commands, settings and metrics
+	LOCKCLUSTER_TEST_WRITE_DOCS=1 $(GO) test -count=1 -run '^TestReference' ./cmd/lockcluster/internal/cli ./cmd/lockcluster/internal/node ./agent/internal/web
 
 .PHONY: image
 image: ## build the container image (needs a registry for the Go builder image)
@@ -64,19 +112,43 @@ image: ## build the container image (needs a registry for the Go builder image)
 ## testing
 
 .PHONY: test
-test: test-deps $(BIN)/gotestsum ## run every test; installs what the tests need (redis-server) when it may
-	@echo "== $(MODULE)"
-	@$(TEST) -timeout 30m $(TESTFLAGS) $(PKGS)
-	@[ '$(PKGS)' = ./... ] || exit 0; $(ETCD); for m in $(NESTED); do echo "== nested module $$m"; \
-	  (cd $$m && $(TEST) -count=1 -timeout 20m $(TESTFLAGS) ./...) || exit 1; done
+test: test-deps $(BIN)/gotestsum ## run the quick tests of every package; as root on Debian, install what they need
+	@[ '$(PKGS)' != ./... ] || { echo "== building Atlantis; the first time this takes several minutes"; $(ATLANTIS); }
+	@failed=0; for m in $(TESTED); do echo "== quick tests of module $$m"; \
+	  (cd $$m && $(TEST) -short -p $(TESTJOBS) -parallel $(TESTJOBS) -timeout 15m $(TESTFLAGS) $$([ $$m = . ] && echo $(SLOWEST) || echo -count=1) $(PKGS)) \
+	  | $(HIDE_LONG) || failed=1; done; exit $$failed
+
+# internal/e2e takes longest, so it starts first. agent starts last: its many processes would starve the nodes of e2e.
+.PHONY: test-long
+test-long: $(BIN)/gotestsum ## run only the long tests
+	@tools/test-deps.sh long
+	@[ '$(PKGS)' != ./... ] || { echo "== building Atlantis, etcd, Helm and nfpm"; $(ATLANTIS); $(ETCD); $(PACKAGERS); }
+	@failed=0; for m in $(TESTED); do pkgs=$$(cd $$m && $(LONG) packages $(PKGS)); [ -n "$$pkgs" ] || continue; \
+	  echo "== long tests of module $$m"; \
+	  (cd $$m && $(TEST) -exec "'$(LONG)' exec" -parallel $(TESTJOBS) -timeout 60m $(TESTFLAGS) $$(grep /e2e$$ <<<"$$pkgs") $$(grep -v /agent$$ <<<"$$pkgs") $$pkgs) \
+	  || failed=1; done; exit $$failed
+	@[ '$(PKGS)' != ./... ] || $(TEST) -tags lockcluster_broken -run '^TestBrokenShadow$$' ./fsm/state
+
+.PHONY: test-all
+test-all: test ## run the quick tests, then the long tests
+	@$(MAKE) --no-print-directory test-long
 
 .PHONY: test-deps
-test-deps: ## install the programs that tests talk to, or say what is missing
+test-deps: ## install the programs that the quick tests need, or say what is missing
 	@tools/test-deps.sh
 
 .PHONY: race
-race: $(BIN)/gotestsum ## run the tests under the race detector (needs a C compiler)
-	CGO_ENABLED=1 $(TEST) -race -timeout 60m $(TESTFLAGS) $(PKGS)
+race: $(BIN)/gotestsum ## run all tests of the main module under the race detector (needs a C compiler)
+	$(RACE) -timeout 60m $(TESTFLAGS) $(PKGS)
+
+.PHONY: race-quick
+race-quick: $(BIN)/gotestsum ## run the quick tests of the concurrent packages under the race detector
+	@$(RACE) -short -timeout 30m $(TESTFLAGS) $(SLOWEST) $(CONCURRENT) | $(HIDE_LONG)
+
+# Compiles for race-quick without running anything.
+.PHONY: race-build
+race-build:
+	@CGO_ENABLED=1 $(GO) list -race -export -test $(CONCURRENT) >/dev/null
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target, FUZZTIME each (default 60s)
@@ -100,6 +172,18 @@ chaos: test-deps ## cut, pause and kill nodes in every mode, fill their disks, d
 	  $(GO) test -count=1 -timeout 180m -v -artifacts -outputdir $(BIN)/chaos -run '^Test(Chaos|Clocks|Cuts|Kill|Transfer|DisksFull|Watcher)' ./internal/e2e
 	LOCKCLUSTER_DAMAGES=200 $(GO) test -count=1 -timeout 60m -v -run TestDamagedNode ./cluster
 
+.PHONY: agent-chaos
+agent-chaos: test-deps ## kill, freeze and restart replicas and nodes under 20 pull requests; 10,000 unlocks through a faulty proxy
+	@mkdir -p $(BIN)/agent-chaos # what a failed run leaves to look at
+	LOCKCLUSTER_AGENT_UNLOCKS=10000 $(GO) test -count=1 -timeout 60m -v -run '^Test(ChaosUnlocks|LostQuorum|PlanAndApplyAcrossModes)' ./agent
+	for carry in '' 1; do LOCKCLUSTER_AGENT_CARRY=$$carry LOCKCLUSTER_AGENT_PULLS=20 LOCKCLUSTER_AGENT_COMMANDS=200 LOCKCLUSTER_AGENT_FAULTS=30 \
+	  $(GO) test -count=1 -timeout 90m -v -artifacts -outputdir $(BIN)/agent-chaos -run '^TestChaos(Kills|Rolling)' ./agent; done
+
+.PHONY: agent-bench
+agent-bench: ## measure the agent: webhooks, memory, Atlantis with 1,500 locks, plan copies and the queue
+	$(GO) test -timeout 60m -run '^$$' -benchtime 1x -bench '^Benchmark(Webhooks|Memory)$$' ./agent
+	$(GO) test -timeout 60m -run '^$$' -benchtime 5x -bench '^Benchmark(ManyLocks|PlanCopy|QueueHandoff)$$' ./agent
+
 .PHONY: migration
 migration: test-deps ## move between two lock systems 500 times, crash at every step 20 times, depose 20 leaders (takes hours)
 	LOCKCLUSTER_SWITCHES=500 LOCKCLUSTER_SWITCH_LOCKS=10000 LOCKCLUSTER_STEP_CRASHES=20 LOCKCLUSTER_STEP_CLIENTS=50 LOCKCLUSTER_DEPOSED=20 \
@@ -118,7 +202,7 @@ waits: ## try a million wait graphs, queue events, batches and events of the loc
 	LOCKCLUSTER_WAITS=1000000 $(GO) test -count=1 -timeout 120m -v -run 'DeadlocksEqual|NobodyWaits|BatchesAre|EventsOnce' ./fsm
 
 .PHONY: compose-smoke
-compose-smoke: ## bring three nodes up with Docker Compose, kill one, check the locks
+compose-smoke: ## test the Compose files: kill a node and a replica, and cut over from an atlantis.db
 	LOCKCLUSTER_NEED_DOCKER=1 $(GO) test -count=1 -v -timeout 20m ./deploy/compose/...
 
 .PHONY: bench
@@ -132,14 +216,14 @@ bench: ## measure our servers beside etcd, Redis and bbolt (module bench/; takes
 check: vet tidy-check arch ## what can be checked in a few minutes without installing anything
 
 .PHONY: verify
-verify: check fmt-check lint proto-check ## every check that changes nothing, without the tests
+verify: check fmt-check lint proto-check api-check ## every check that changes nothing, without the tests
 
 .PHONY: tidy-check
 tidy-check: ## check that go.mod and go.sum list what the code needs
-	@for m in . $(NESTED) bench/etcd tools; do $(GO) -C $$m mod tidy -diff || { echo "$$m: run go mod tidy" >&2; exit 1; }; done
+	@for m in . $(NESTED) bench/etcd tools tools/atlantis tools/helm tools/nfpm; do $(GO) -C $$m mod tidy -diff || { echo "$$m: run go mod tidy" >&2; exit 1; }; done
 
 .PHONY: fix
-fix: proto fmt ## every repair: generated code, modern Go, formatting
+fix: proto docs fmt ## every repair: generated code, modern Go, formatting
 	$(GO) fix ./...
 
 .PHONY: fmt
@@ -170,12 +254,16 @@ lint-go: $(GOLANGCI)
 	$(GOLANGCI) config verify
 	$(GOLANGCI) run ./...
 
+.PHONY: lint-new
+lint-new: $(GOLANGCI) ## run golangci-lint on the Go files added after LINT_BASE, in every module
+	tools/lint-new.sh $(GOLANGCI) $(LINT_BASE)
+
 .PHONY: lint-scripts
 lint-scripts:
 	@for t in shellcheck yamllint; do command -v $$t >/dev/null || \
 	  { echo "$$t is missing: apt-get install $$t" >&2; exit 1; }; done
 	shellcheck $$(git ls-files --cached --others --exclude-standard '*.sh' .ci/run)
-	git ls-files --cached --others --exclude-standard '*.yml' '*.yaml' | grep -v /testdata/ | xargs -r yamllint -s -d '{extends: default, rules: {document-start: disable, line-length: {max: 140}, truthy: {check-keys: false}, comments: {min-spaces-from-content: 1}}}'
+	git ls-files --cached --others --exclude-standard '*.yml' '*.yaml' | grep -vE '/testdata/|^deploy/helm/templates/' | xargs -r yamllint -s -d '{extends: default, rules: {document-start: disable, line-length: {max: 140}, truthy: {check-keys: false}, comments: {min-spaces-from-content: 1}}}'
 
 .PHONY: proto-check
 proto-check: tools ## check that the committed protobuf code is what its sources give
@@ -183,17 +271,22 @@ proto-check: tools ## check that the committed protobuf code is what its sources
 	  bad=0; while read -r f; do cmp -s "$$tmp/$$f" "$$f" || { echo "$$f is not what its source gives: run make proto" >&2; bad=1; }; \
 	  done < <(cd "$$tmp" && find . -name '*.go' | sed 's,^\./,,' | sort); exit $$bad
 
+.PHONY: api-check
+api-check: $(BIN)/apidiff ## check that the public Go modules are compatible with every release (needs the git history)
+	@tools/api-check.sh $(BIN)
+
 ## tools: pinned in tools/go.mod, built into .bin
 
 .PHONY: tools
 tools: $(BIN)/gofumpt $(BIN)/protoc-gen-go $(BIN)/protoc-gen-go-grpc $(BIN)/gotestsum $(BIN)/benchstat
 
+$(BIN)/apidiff:            TOOL := golang.org/x/exp/cmd/apidiff
 $(BIN)/gofumpt:            TOOL := mvdan.cc/gofumpt
 $(BIN)/gotestsum:          TOOL := gotest.tools/gotestsum
 $(BIN)/benchstat:          TOOL := golang.org/x/perf/cmd/benchstat
 $(BIN)/protoc-gen-go:      TOOL := google.golang.org/protobuf/cmd/protoc-gen-go
 $(BIN)/protoc-gen-go-grpc: TOOL := google.golang.org/grpc/cmd/protoc-gen-go-grpc
-$(BIN)/gofumpt $(BIN)/gotestsum $(BIN)/benchstat $(BIN)/protoc-gen-go $(BIN)/protoc-gen-go-grpc: tools/go.mod tools/go.sum
+$(BIN)/apidiff $(BIN)/gofumpt $(BIN)/gotestsum $(BIN)/benchstat $(BIN)/protoc-gen-go $(BIN)/protoc-gen-go-grpc: tools/go.mod tools/go.sum
 	@mkdir -p $(BIN)
 	@GOBIN=$(BIN) $(GO) -C tools install $(TOOL)
 	@touch $@
@@ -204,4 +297,4 @@ $(BIN)/golangci-lint:
 
 .PHONY: clean
 clean: ## remove what make built
-	rm -rf $(BIN) lockcluster
+	rm -rf $(BIN) lockcluster dist

@@ -8,19 +8,17 @@ fuzztime=${1:-60s}
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 
-# Only packages with a fuzz target are built for listing.
 mapfile -t dirs < <(git ls-files --cached --others --exclude-standard '*_test.go' |
   xargs -r grep -lE '^func Fuzz[A-Za-z0-9_]*\(' | xargs -r -n1 dirname | sort -u)
 
 fuzz() { # fuzz DIR TARGET
-  go test -run '^$' -fuzz "^$2\$" -fuzztime "$fuzztime" -fuzzminimizetime 200x -timeout 20m "./$1" 2>&1 | tee "$log"
+  go test -vet=off -run '^$' -fuzz "^$2\$" -fuzztime "$fuzztime" -fuzzminimizetime 200x -timeout 20m "./$1" 2>&1 | tee "$log"
 }
 
 count=0 failed=()
 for dir in "${dirs[@]}"; do
   # A nested module has its own tests; its folder is not part of this one.
   go list "./$dir" >/dev/null 2>&1 || continue
-  list=$(go test -list '^Fuzz' "./$dir")
   while read -r target; do
     count=$((count + 1))
     echo "== fuzz $dir $target for $fuzztime"
@@ -32,7 +30,7 @@ for dir in "${dirs[@]}"; do
       fuzz "$dir" "$target" && continue
     fi
     failed+=("$dir $target")
-  done < <(grep '^Fuzz' <<<"$list" || true)
+  done < <(sed -nE 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/p' "$dir"/*_test.go)
 done
 
 echo "== $count fuzz targets ran for $fuzztime each, ${#failed[@]} with findings"

@@ -2,7 +2,9 @@
 # Installs the programs that the tests talk to, where this may be done: on a
 # Debian-like machine, as root. Elsewhere it says what to install. It never
 # fails: a test that misses its program says so itself.
+# usage: tools/test-deps.sh [long|ci]   (long adds what the long tests need, ci also what .ci/run needs)
 set -euo pipefail
+tier=${1:-quick}
 
 have() { command -v "$1" >/dev/null 2>&1; }
 
@@ -13,6 +15,8 @@ need() { # need PACKAGE WHY
   reasons+=("  $1: $2")
 }
 
+have git || need git "tests give Atlantis repositories to clone"
+have curl || need curl "tests run the commands of the documentation"
 have redis-server || need redis-server "tests compare our Redis server with the real one"
 have redis-cli || need redis-tools "tests talk to our Redis server with redis-cli"
 have ip || need iproute2 "tests put nodes into network namespaces of their own"
@@ -25,16 +29,39 @@ if ! have promtool && [ ! -x "$root/.bin/promtool" ]; then
   promtool=missing
   reasons+=("  promtool, of the package prometheus: it tests the alert rules")
 fi
-# Compose matters only where an engine answers; the test says so otherwise.
-if have docker && docker info >/dev/null 2>&1; then
-  docker compose version >/dev/null 2>&1 || have docker-compose ||
-    need docker-compose "the Compose test brings three nodes up in containers"
+if [ "$tier" != quick ]; then
+  have chromium || need chromium "a test opens the console page in a browser"
+  have ps || need procps "a test checks that the demo leaves no process"
+  # Compose matters only where an engine answers; the test says so otherwise.
+  if have docker && docker info >/dev/null 2>&1; then
+    docker compose version >/dev/null 2>&1 || have docker-compose ||
+      need docker-compose "the Compose test brings three nodes up in containers"
+    have haproxy || [ -x /usr/sbin/haproxy ] || need haproxy "the Compose test balances two Atlantis replicas with it"
+  fi
 fi
+if [ "$tier" = ci ]; then
+  have make || need make "it runs every step"
+  [ -s /etc/ssl/certs/ca-certificates.crt ] || need ca-certificates "Go downloads modules over TLS"
+  have gcc || need gcc "the race detector needs cgo"
+  [ -e /usr/include/stdlib.h ] || need libc6-dev "the race detector needs cgo"
+  have protoc || need protobuf-compiler "make proto-check runs it"
+  [ -e /usr/include/google/protobuf/timestamp.proto ] || need libprotobuf-dev "protoc imports the well-known types from it"
+  have shellcheck || need shellcheck "make lint-scripts runs it"
+  have yamllint || need yamllint "make lint-scripts runs it"
+  have systemd-analyze || need systemd "a test verifies the unit file"
+fi
+have xz || ! have apt-get || need xz-utils "it unpacks the package list that has Redis 6.0"
+
 # Redis 6.0 is in no package list of today: it goes to .bin.
-if have apt-get && have curl && ! "$root/tools/redis6.sh" "$root/.bin" >/dev/null 2>&1; then
-  echo "!! COULD NOT GET Redis 6.0; the tests with it are skipped (tools/redis6.sh .bin says why)" >&2
+get_redis6() {
+  if have apt-get && have curl && ! "$root/tools/redis6.sh" "$root/.bin" >/dev/null 2>&1; then
+    echo "!! COULD NOT GET Redis 6.0; the tests with it are skipped (tools/redis6.sh .bin says why)" >&2
+  fi
+}
+if [ ${#reasons[@]} -eq 0 ]; then
+  get_redis6
+  exit 0
 fi
-[ ${#reasons[@]} -gt 0 ] || exit 0
 
 if ! have apt-get || [ "$(id -u)" -ne 0 ]; then
   {
@@ -42,6 +69,7 @@ if ! have apt-get || [ "$(id -u)" -ne 0 ]; then
     printf '%s\n' "${reasons[@]}"
     echo "!! On Debian or Ubuntu: sudo apt-get install ${packages[*]} ${promtool:+prometheus}"
   } >&2
+  get_redis6
   exit 0
 fi
 
@@ -65,6 +93,7 @@ for p in "${packages[@]}"; do
     echo "!! COULD NOT INSTALL $p; the tests that need it will say so (apt-get's log: $log)" >&2
   fi
 done
+get_redis6
 
 # Of Prometheus the tests need one tool and no service: it goes to .bin.
 get_promtool() {

@@ -62,14 +62,14 @@ func TestPureSource(t *testing.T) {
 	}
 }
 
-// Files that are too long to be read in one go are named in the test's log.
+// No file is too long to be read in one go.
 func TestFileSize(t *testing.T) {
 	eachGoFile(t, func(rel string, src []byte) {
 		if strings.HasSuffix(rel, "_test.go") || isGenerated(src) {
 			return
 		}
 		if n := bytes.Count(src, []byte("\n")); n > linesMax {
-			t.Logf("warning: %s has %d lines, more than %d: can a part of it stand alone?", rel, n, linesMax)
+			t.Errorf("%s has %d lines, more than %d: move a part that can stand alone into a new file", rel, n, linesMax)
 		}
 	})
 }

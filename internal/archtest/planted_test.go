@@ -67,7 +67,7 @@ func TestPlantedImports(t *testing.T) {
 		{ours + "compat/resp", ours + "cluster", false},
 		{ours + "compat/resp", "github.com/tidwall/redcon", true},
 		{ours + "rpc", ours + "compat/resp", false},
-		{ours + "rpc", ours + "rpc/client", false},
+		{ours + "rpc", ours + "rpc/client", true},
 		{ours + "rpc/client", ours + "rpc", false},
 		{ours + "rpc/client", ours + "cluster", false},
 		{ours + "rpc/client", ours + "fsm/state", false},

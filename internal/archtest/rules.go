@@ -72,7 +72,7 @@ var Rules = map[string]Rule{
 
 	"auth": {
 		Why:   "who may do what, for every server and for the command line",
-		Ours:  []string{"", "fsm/command"},
+		Ours:  []string{"", "fsm/command", "internal/plainport", "internal/userfile"},
 		Third: []string{},
 	},
 
@@ -147,6 +147,10 @@ var Rules = map[string]Rule{
 		Why:  "a server declares what it needs; it depends on no other server, no cluster and no migration",
 		Ours: []string{"", "fsm/state", "auth", "compat", "compat/...", "internal/..."},
 	},
+	"compat/resp": {
+		Why:  "a server declares what it needs; it depends on no other server, no cluster and no migration",
+		Ours: []string{"", "fsm/command", "fsm/state", "auth", "compat", "compat/...", "internal/..."},
+	},
 	"compat/health": {
 		Why:  "counts requests by the names in their table; it depends on no server, no cluster and no migration",
 		Ours: []string{"", "fsm/command", "fsm/state", "internal/..."},
@@ -156,16 +160,16 @@ var Rules = map[string]Rule{
 		Ours: []string{"", "compat", "compat/bridge", "rpc/client"},
 	},
 	"rpc": {
-		Why:  "a server declares what it needs; of compat it may use the sanitizing helpers",
-		Ours: []string{"", "fsm/command", "fsm/state", "auth", "compat", "rpc/internal/wire", "rpc/lockcluster/v1", "internal/..."},
+		Why:  "a server declares what it needs; of compat it may use the sanitizing helpers, of the client its deprecated names",
+		Ours: []string{"", "fsm/command", "fsm/state", "auth", "compat", "rpc/client", "rpc/internal/wire", "rpc/lockcluster/v1", "internal/..."},
 	},
 	"rpc/console": {
-		Why:  "pages for people: they show what they are given",
-		Ours: []string{""},
+		Why:  "the web UI shows what its node gives it, and otherwise is a client like the command line",
+		Ours: []string{"", "agent", "auth", "internal/httpjson", "migration/controller", "rpc/client"},
 	},
 	"rpc/client": {
 		Why:   "the Go client is usable without the server: a program that imports it links no more than this",
-		Ours:  []string{"", "fsm/command", "fsm/command/logpb", "rpc/internal/wire", "rpc/lockcluster/v1", "internal/requestid"},
+		Ours:  []string{"", "fsm/command", "fsm/command/logpb", "rpc/internal/wire", "rpc/lockcluster/v1", "internal/requestid", "internal/userfile"},
 		Third: []string{"google.golang.org/grpc", "google.golang.org/protobuf", "google.golang.org/genproto/googleapis/rpc", "golang.org/x"},
 		Alone: true,
 	},
@@ -183,21 +187,47 @@ var Rules = map[string]Rule{
 		Third: []string{"google.golang.org/grpc", "google.golang.org/protobuf"},
 	},
 
+	"agent": {
+		Why:  "the agent is a client of the cluster; of compat only the model",
+		Ours: []string{"", "compat", "rpc/client", "agent/...", "internal/..."},
+	},
+	"agent/...": {
+		Why:  "the agent is a client of the cluster; of compat only the model",
+		Ours: []string{"", "compat", "rpc/client", "agent/...", "internal/..."},
+	},
+
 	"internal/...": {
 		Why:  "leaf helpers serve every layer, so they depend on none",
 		Ours: []string{"", "internal/..."},
+	},
+	"internal/foreign": {
+		Why:   "which keys of a shared Redis are not ours, for the stores, the import and the controller",
+		Ours:  []string{"", "compat"},
+		Third: []string{},
 	},
 	// Two helpers do for every system that runs the lock rules what the rules cannot: they
 	// have a clock and goroutines.
 	"internal/leases": {
 		Why:   "ends leases by the clock, for a raft node and for an embedded system",
-		Ours:  []string{"", "fsm/state"},
+		Ours:  []string{"", "fsm/command", "fsm/state"},
 		Third: []string{},
 	},
 	"internal/tickets": {
 		Why:   "waits for the end of waiting requests, at a raft node and at an embedded system",
 		Ours:  []string{"", "fsm/state"},
 		Third: []string{},
+	},
+	"internal/refusal": {
+		Why:   "what every Redis server of ours tells Atlantis about a lock that it cannot have",
+		Ours:  []string{"", "compat"},
+		Third: []string{},
+		Pure:  true,
+	},
+	"internal/pullstatus": {
+		Why:   "which plans Atlantis may apply, decided alike by the Redis server and by clients",
+		Ours:  []string{"", "compat"},
+		Third: []string{},
+		Pure:  true,
 	},
 	// Two helpers test the whole: one replays the log beside the rules, one
 	// drives real nodes as a client does.

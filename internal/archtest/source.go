@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// linesMax is the length of a file in lines above which the test warns. Generated files
+// linesMax is the length of a file in lines above which the test fails. Generated files
 // and tests are free.
 const linesMax = 600
 
