@@ -147,6 +147,6 @@ func TestRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(want.Groups) == 0 || !reflect.DeepEqual(got.Spec, want) {
-		t.Errorf("files/ needs a link to each file of rules\ngot  %v\nwant %v", got.Spec, want)
+		t.Errorf("the chart's rules differ from deploy/prometheus: run make chart\ngot  %v\nwant %v", got.Spec, want)
 	}
 }

@@ -30,12 +30,9 @@ metadata:
   {{- with $monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
   groups:
-    {{- /* files/ holds links to deploy/prometheus. */}}
-    {{- range $path, $_ := .Files.Glob "files/*.yml" }}
-    {{- range ($.Files.Get $path | fromYaml).groups }}
+    {{- range (.Files.Get "files/alerts.yml" | fromYaml).groups }}
     - {{ toJson . }}
-    {{- end }}
     {{- else }}
-    {{- fail "the chart's files/ is empty: it needs the links to deploy/prometheus" }}
+    {{- fail "the chart's files/alerts.yml has no rules: run make chart" }}
     {{- end }}
 {{- end }}
