@@ -189,6 +189,29 @@ func (m *Mirror) Current() bool {
 	return time.Since(m.heard) < silenceMax
 }
 
+// syncPoll is the interval at which [Mirror.Sync] looks at the index, which also advances without a change.
+const syncPoll = 10 * time.Millisecond
+
+// Sync waits until the view contains every change that was acknowledged before the call, or ctx ends.
+func (m *Mirror) Sync(ctx context.Context, s *Store) error {
+	return Retry(ctx, func() error {
+		_, read, err := s.Client.GetDocument(ctx, s.books(), watched) // only for its index
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, 2*silenceMax) // a restored cluster may never reach that index
+		defer cancel()
+		for reached := false; ; {
+			if m.Read(func(v *View) { reached = v.Index >= read.Index }); reached {
+				return nil
+			}
+			if !Sleep(ctx, syncPoll) {
+				return ctx.Err()
+			}
+		}
+	})
+}
+
 // Replicas returns the running replicas, sorted by name.
 func (m *Mirror) Replicas() (all []Replica) {
 	m.Read(func(v *View) {

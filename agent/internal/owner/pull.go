@@ -121,9 +121,8 @@ func (p *pull) step(ctx context.Context) (progress bool, err error) {
 	}
 	urgent := slices.IndexFunc(inbox, func(e ledger.Entry) bool { return e.Urgent })
 	switch {
-	case leaving && !p.dirty() && !p.refreshed: // an operator may have changed a lock or the mode since
-		p.refreshed, p.retryAt = true, time.Time{}
-		return true, p.markFiles(ctx)
+	case leaving && !p.dirty() && !copying && !p.refreshed:
+		return true, p.refresh(ctx)
 	case leaving && !p.dirty() && !copying:
 		return true, p.handOver(ctx, successor)
 	case !p.m.Responsive():
@@ -194,6 +193,16 @@ func (p *pull) status(ctx context.Context) (status ledger.Status, err error) {
 
 func (p *pull) cleanUp(ctx context.Context) error {
 	return ledger.Retry(ctx, func() error { return p.m.Store.CleanUp(ctx, p.fence) })
+}
+
+// refresh prepares the last copy before a handover. A replica may have just started, one that failed to take a copy
+// may have recovered, and an operator may have changed a lock or the mode.
+func (p *pull) refresh(ctx context.Context) error {
+	if err := p.m.Mirror.Sync(ctx, p.m.Store); err != nil {
+		return err
+	}
+	p.refreshed, p.failed = true, nil
+	return p.markFiles(ctx)
 }
 
 // handOver releases the pull request to the replica with that name. In place of this one it prefers the holder of the copy.

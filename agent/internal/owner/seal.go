@@ -8,7 +8,7 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 )
 
-// sealPause follows a failed attempt to pack or copy.
+// sealPause follows when no replica has taken a copy.
 const sealPause = 30 * time.Second
 
 // sealer keeps a copy of a pull request's plans on another replica.
@@ -17,6 +17,7 @@ type sealer struct {
 	early   bool   // they were marked before Atlantis was idle
 	repack  bool   // the files may have changed since they were packed, without a new mark
 	job     *sealJob
+	failed  []string // the processes that are not offered a copy again before retryAt
 	retryAt time.Time
 }
 
@@ -42,13 +43,13 @@ func (p *pull) sealed() bool { return p.state.Seal.Mark == p.mark && !p.repack }
 
 // copyTarget returns the replica that should get a copy now, if one is missing.
 func (p *pull) copyTarget() (target ledger.Replica, ok bool) {
-	if p.mark == "" || time.Now().Before(p.retryAt) {
+	if p.mark == "" {
 		return target, false
 	}
 	var candidates []ledger.Replica
 	p.m.Mirror.Read(func(v *ledger.View) {
 		for _, r := range v.Replicas {
-			if r.Boot != p.m.Self.Boot && r.Paths == p.m.Self.Paths && !r.Stopping {
+			if r.Boot != p.m.Self.Boot && r.Paths == p.m.Self.Paths && !r.Stopping && !slices.Contains(p.failed, r.Boot) {
 				candidates = append(candidates, r) // in random order
 			}
 		}
@@ -60,30 +61,38 @@ func (p *pull) copyTarget() (target ledger.Replica, ok bool) {
 	return candidates[max(holder, 0)], true
 }
 
-// tendSeal starts or completes a job. pending reports that a copy is still being made.
+// tendSeal completes a job, and starts one if a copy is missing. pending reports that a copy is still being made.
 func (p *pull) tendSeal(ctx context.Context) (pending bool, err error) {
-	if p.job == nil {
-		target, missing := p.copyTarget()
-		if missing {
-			p.startSealing(ctx, target)
+	if p.job != nil {
+		select {
+		case <-p.job.done:
+		default:
+			return true, nil
 		}
-		return missing, nil
+		if err := p.completeSealing(ctx); err != nil {
+			return false, err
+		}
+	} else if time.Now().After(p.retryAt) {
+		p.failed = nil
 	}
-	select {
-	case <-p.job.done:
-	default:
-		return true, nil
+	target, missing := p.copyTarget()
+	if missing {
+		p.startSealing(ctx, target)
 	}
+	return missing, nil
+}
+
+func (p *pull) completeSealing(ctx context.Context) error {
 	job := p.job
 	if p.stopSealing(); job.err != nil {
-		p.retryAt = time.Now().Add(sealPause)
+		p.failed, p.retryAt = append(p.failed, job.seal.Holder), time.Now().Add(sealPause)
 		p.m.Metrics.copyFailures.Inc()
 		p.log.Warn("could not copy the plans to another replica: a takeover would plan again", "error", job.err)
-	} else {
-		p.state.Seal, p.repack = job.seal, false
-		_, err = p.save(ctx)
+		return nil
 	}
-	return false, err
+	p.state.Seal, p.repack = job.seal, false
+	_, err := p.save(ctx)
+	return err
 }
 
 func (p *pull) startSealing(ctx context.Context, target ledger.Replica) {

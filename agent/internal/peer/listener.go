@@ -17,7 +17,7 @@ const (
 
 // Listen returns a listener for users and peers. Users speak TLS if there is a certificate for them, and plain HTTP otherwise.
 func (n *Network) Listen(inner net.Listener, users *tls.Certificate) net.Listener {
-	forPeers := n.config(n.replicas)
+	forPeers := n.config(n.awaitListed)
 	config := &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		switch {
 		case hello.ServerName == serverName:

@@ -27,6 +27,10 @@ const (
 	// serverName tells a peer's connection from a browser's.
 	serverName  = "agent.lockcluster.invalid"
 	dialTimeout = 3 * time.Second
+	// listingPatience is how long the listener waits for a key to be listed: a replica that has just started can
+	// connect before this one has seen its record.
+	listingPatience = 2 * time.Second
+	listingPoll     = 20 * time.Millisecond
 )
 
 var errStranger = errors.New("the certificate is not that of a running replica")
@@ -70,7 +74,7 @@ func (n *Network) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	if i < 0 {
 		return nil, errors.New("the replica is no longer running")
 	}
-	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialTimeout}, Config: n.config(func() []ledger.Replica { return replicas[i : i+1] })}
+	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialTimeout}, Config: n.config(func(key []byte) bool { return bytes.Equal(replicas[i].PublicKey, key) })}
 	conn, err := dialer.DialContext(ctx, "tcp", replicas[i].Address)
 	if err != nil {
 		return nil, fmt.Errorf("connect to replica %s at %s (its --advertise): %w", replicas[i].Name, replicas[i].Address, err)
@@ -78,15 +82,25 @@ func (n *Network) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	return conn, nil
 }
 
+// awaitListed reports whether a running replica has that key, now or within listingPatience.
+func (n *Network) awaitListed(key []byte) bool {
+	for start := time.Now(); time.Since(start) < listingPatience; time.Sleep(listingPoll) {
+		if slices.ContainsFunc(n.replicas(), func(r ledger.Replica) bool { return bytes.Equal(r.PublicKey, key) }) {
+			return true
+		}
+	}
+	return false
+}
+
 // config returns the configuration of either end.
-func (n *Network) config(trusted func() []ledger.Replica) *tls.Config {
+func (n *Network) config(trusted func(key []byte) bool) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: serverName, Certificates: []tls.Certificate{n.certificate},
 		ClientAuth: tls.RequireAnyClientCert, SessionTicketsDisabled: true,
 		InsecureSkipVerify: true, // VerifyConnection verifies
 		VerifyConnection: func(s tls.ConnectionState) error {
 			key, ok := s.PeerCertificates[0].PublicKey.(ed25519.PublicKey)
-			if !ok || !slices.ContainsFunc(trusted(), func(r ledger.Replica) bool { return bytes.Equal(r.PublicKey, key) }) {
+			if !ok || !trusted(key) {
 				return errStranger
 			}
 			return nil

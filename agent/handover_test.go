@@ -1,0 +1,110 @@
+package agent_test
+
+import (
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/lockcluster/lockcluster/agent"
+	"github.com/lockcluster/lockcluster/internal/atlantistest"
+	"github.com/lockcluster/lockcluster/internal/testutil"
+	pb "github.com/lockcluster/lockcluster/rpc/lockcluster/v1"
+)
+
+// watchLag is shorter than the silence after which an agent distrusts its watch.
+const watchLag = 600 * time.Millisecond
+
+type laggingBody struct{ io.ReadCloser }
+
+func (b laggingBody) Read(p []byte) (int, error) {
+	defer time.Sleep(watchLag)
+	return b.ReadCloser.Read(p)
+}
+
+// startLagging starts a replica that learns of other replicas late. Its writes and single reads are not delayed.
+func (f *fleet) startLagging(name string) *replica {
+	f.t.Helper()
+	var protocols http.Protocols
+	protocols.SetUnencryptedHTTP2(true)
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: f.nodes.GRPC()[0]})
+	proxy.Transport, proxy.ErrorLog = &http.Transport{Protocols: &protocols}, log.New(io.Discard, "", 0)
+	proxy.ModifyResponse = func(resp *http.Response) error {
+		if resp.Request.URL.Path == pb.DocumentService_ListDocuments_FullMethodName {
+			resp.Body = laggingBody{resp.Body}
+		}
+		return nil
+	}
+	server := httptest.NewUnstartedServer(proxy)
+	server.Config.Protocols = &protocols
+	server.Start()
+	f.t.Cleanup(func() { _ = server.Config.Close() })
+
+	defer func(flags []string) { f.agentFlags = flags }(f.agentFlags)
+	f.agentFlags = []string{"--endpoints=" + server.Listener.Addr().String()}
+	return f.start(name)
+}
+
+// A rolling update stops a replica as soon as its successor is ready, which it may not have seen yet.
+func TestHandoverToAnUnseenReplicaKeepsPlans(t *testing.T) {
+	testutil.Long(t)
+	standIn(t)
+	f := newFleet(t, atlantistest.Options{}).onEqualPaths()
+	a := f.startLagging("a")
+	pull := f.Open("a")
+	pull.Expect("1 to add")
+	f.await(pull, "a", agent.StateReady)
+
+	f.SendTo(f.start("b").URL)
+	a.stop(t)
+	pull.Comment("atlantis apply").Expect("Apply complete!")
+	f.expectPlanCount(1)
+}
+
+// An owner that returns without its disk fetches the copy from a replica that has not seen it yet.
+func TestUnseenReplicaFetchesItsCopy(t *testing.T) {
+	testutil.Long(t)
+	standIn(t)
+	f := newFleet(t, atlantistest.Options{}).onEqualPaths()
+	a := f.start("a", "--grace=1m")
+	pull := f.Open("a")
+	pull.Expect("1 to add")
+	f.startLagging("b")
+	f.awaitCopy(pull)
+
+	a.Kill()
+	if err := os.RemoveAll(f.DataDir("a")); err != nil {
+		t.Fatal(err)
+	}
+	f.start("a")
+	pull.Comment("atlantis apply").Expect("Apply complete!")
+	f.expectPlanCount(1)
+}
+
+// Replicas that cannot store a copy do not keep it from one that can.
+func TestHandoverTriesEveryReplica(t *testing.T) {
+	testutil.Long(t)
+	standIn(t)
+	projects := numbered(6)
+	f := newFleet(t, atlantistest.Options{Projects: projects}).onEqualPaths()
+	a := f.start("a")
+	var pulls []*atlantistest.Pull
+	for _, project := range projects {
+		pulls = append(pulls, f.Open(project))
+		pulls[len(pulls)-1].Expect("1 to add")
+	}
+	for _, name := range []string{"b", "c"} {
+		f.start(name, "--grace=1m").Kill() // it stays registered
+	}
+	f.SendTo(f.start("d").URL)
+	a.stop(t)
+	for _, pull := range pulls {
+		pull.Comment("atlantis apply").Expect("Apply complete!")
+	}
+	f.expectPlanCount(len(projects))
+}
