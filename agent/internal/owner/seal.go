@@ -82,16 +82,17 @@ func (p *pull) tendSeal(ctx context.Context) (pending bool, err error) {
 	return missing, nil
 }
 
-func (p *pull) completeSealing(ctx context.Context) error {
+// completeSealing stores the seal of a finished job. A failed copy is no error: the pull request goes on without one.
+func (p *pull) completeSealing(ctx context.Context) (err error) {
 	job := p.job
 	if p.stopSealing(); job.err != nil {
 		p.failed, p.retryAt = append(p.failed, job.seal.Holder), time.Now().Add(sealPause)
 		p.m.Metrics.copyFailures.Inc()
 		p.log.Warn("could not copy the plans to another replica: a takeover would plan again", "error", job.err)
-		return nil
+	} else {
+		p.state.Seal, p.repack = job.seal, false
+		_, err = p.save(ctx)
 	}
-	p.state.Seal, p.repack = job.seal, false
-	_, err := p.save(ctx)
 	return err
 }
 
