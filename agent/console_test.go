@@ -47,7 +47,7 @@ func TestConsoleDirectsReplicas(t *testing.T) {
 
 	f.confirm("locks", "release", "Released ")
 	f.await(p, "b", agent.StateNeedsPlan)
-	p.Comment("atlantis apply -d a").Reply()
+	p.Comment("atlantis apply -d a").Expect()
 	f.ExpectApplied()
 
 	p.Comment("atlantis plan").Expect("Ran Plan")

@@ -50,8 +50,7 @@ func TestDemo(t *testing.T) {
 		"complete":    {story: `(?s)Ran Plan.*Killing replica.*Ran Plan.*and its lock.*acme/infra/network.*Apply complete.*is merged`},
 		"interrupted": {interruptAt: "opens a pull request", story: "Stopping all processes", code: exitInterrupted},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		t.Run(name, func(t *testing.T) { // not in parallel: two demos can choose the same free port
 			var out testutil.Log
 			tmp := t.TempDir()
 			cmd := exec.Command(os.Args[0], lockcluster, atlantistest.Binary(t))
