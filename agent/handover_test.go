@@ -86,7 +86,7 @@ func TestUnseenReplicaFetchesItsCopy(t *testing.T) {
 	f.expectPlanCount(1)
 }
 
-// Replicas that cannot store a copy do not keep it from one that can.
+// Dead replicas, even the holder of a copy, do not keep the plans from one that is running.
 func TestHandoverTriesEveryReplica(t *testing.T) {
 	testutil.Long(t)
 	standIn(t)
@@ -98,9 +98,12 @@ func TestHandoverTriesEveryReplica(t *testing.T) {
 		pulls = append(pulls, f.Open(project))
 		pulls[len(pulls)-1].Expect("1 to add")
 	}
-	for _, name := range []string{"b", "c"} {
-		f.start(name, "--grace=1m").Kill() // it stays registered
+	holder := f.start("b", "--grace=1m")
+	for _, pull := range pulls {
+		f.awaitCopy(pull)
 	}
+	holder.Kill() // both stay registered
+	f.start("c", "--grace=1m").Kill()
 	f.SendTo(f.start("d").URL)
 	a.stop(t)
 	for _, pull := range pulls {

@@ -195,13 +195,13 @@ func (p *pull) cleanUp(ctx context.Context) error {
 	return ledger.Retry(ctx, func() error { return p.m.Store.CleanUp(ctx, p.fence) })
 }
 
-// refresh prepares the last copy before a handover. A replica may have just started, one that failed to take a copy
-// may have recovered, and an operator may have changed a lock or the mode.
+// refresh prepares the last copy before a handover. A replica may have just started or died, one that failed to take
+// a copy may have recovered, and an operator may have changed a lock or the mode.
 func (p *pull) refresh(ctx context.Context) error {
 	if err := p.m.Mirror.Sync(ctx, p.m.Store); err != nil {
 		return err
 	}
-	p.refreshed, p.failed = true, nil
+	p.refreshed, p.confirm, p.failed = true, true, nil
 	return p.markFiles(ctx)
 }
 

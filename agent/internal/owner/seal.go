@@ -16,6 +16,7 @@ type sealer struct {
 	mark    string // of the files, while they are current and hold a plan
 	early   bool   // they were marked before Atlantis was idle
 	repack  bool   // the files may have changed since they were packed, without a new mark
+	confirm bool   // the holder must confirm its copy again: a dead process stays registered for its grace period
 	job     *sealJob
 	failed  []string // the processes that are not offered a copy again before retryAt
 	retryAt time.Time
@@ -55,7 +56,7 @@ func (p *pull) copyTarget() (target ledger.Replica, ok bool) {
 		}
 	})
 	holder := slices.IndexFunc(candidates, func(r ledger.Replica) bool { return r.Boot == p.state.Seal.Holder })
-	if len(candidates) == 0 || holder >= 0 && p.sealed() {
+	if len(candidates) == 0 || holder >= 0 && p.sealed() && !p.confirm {
 		return target, false
 	}
 	return candidates[max(holder, 0)], true
@@ -90,7 +91,7 @@ func (p *pull) completeSealing(ctx context.Context) (err error) {
 		p.m.Metrics.copyFailures.Inc()
 		p.log.Warn("could not copy the plans to another replica: a takeover would plan again", "error", job.err)
 	} else {
-		p.state.Seal, p.repack = job.seal, false
+		p.state.Seal, p.repack, p.confirm = job.seal, false, false
 		_, err = p.save(ctx)
 	}
 	return err
