@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/lockcluster/lockcluster/agent"
 	"github.com/lockcluster/lockcluster/internal/atlantistest"
@@ -102,6 +103,25 @@ func TestInterruptedApplyWaitsForAPerson(t *testing.T) {
 			pull.ExpectMerged()
 		})
 	}
+}
+
+// Atlantis refuses a second plan until it has updated the checks of the first, which it does after storing the result.
+func TestCommandWaitsForTheEndOfAReplan(t *testing.T) {
+	testutil.Long(t)
+	t.Parallel()
+	f := newFleet(t, atlantistest.Options{RunSteps: true}).pair()
+	pull := f.Open("a")
+	pull.Expect("Plan made")
+	owner, _ := f.sides(pull)
+	hold := f.Hold(atlantistest.Plan, "a")
+	owner.Kill()
+	pull.Expect(textReplanning)
+	hold.Wait()
+	pull.Comment("atlantis plan")
+	f.Forge.DelayStatuses(300 * time.Millisecond)
+	hold.Release()
+	pull.Expect("Plan made")
+	pull.Expect("Plan made")
 }
 
 func TestReplanRepeatsWhatWasRequested(t *testing.T) {

@@ -71,11 +71,12 @@ func (c call) merge() error {
 }
 
 func (f *Forge) githubRoutes(mux *http.ServeMux) {
+	const repo = "/api/v3/repos/{owner}/{repo}"
 	route := func(method, path string, serve func(call) (response any, err error)) {
-		mux.Handle(method+" /api/v3/repos/{owner}/{repo}"+path, f.api(serve))
+		mux.Handle(method+" "+repo+path, f.api(serve))
 	}
 	route("GET", "", func(c call) (any, error) { return c.repo.json(), nil })
-	route("POST", "/statuses/{commit}", func(c call) (any, error) { return object{}, c.setStatus() })
+	mux.HandleFunc("POST "+repo+"/statuses/{commit}", f.serveStatus)
 	route("POST", "/issues/comments/{id}/reactions", func(call) (any, error) { return object{}, nil })
 	route("GET", "/pulls/{number}", func(c call) (any, error) { return c.pull.json(), nil })
 	route("GET", "/pulls/{number}/reviews", func(call) (any, error) { return []object{}, nil })

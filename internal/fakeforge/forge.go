@@ -22,6 +22,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -43,6 +44,8 @@ type Forge struct {
 	git     string // path of the program
 	server  *http.Server
 	running sync.WaitGroup
+
+	statusDelay atomic.Int64 // a [time.Duration]
 
 	mu         sync.Mutex // guards what follows, and all repositories and pull requests
 	closed     bool

@@ -1,12 +1,24 @@
 package fakeforge
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"net/http"
+	"time"
+)
 
 // CommitStatus is a check on a commit, such as atlantis/apply. Only the GitHub fake records them.
 type CommitStatus struct {
 	Context, State, Description string
 
 	commit string
+}
+
+// DelayStatuses makes GitHub take that long to accept each commit status.
+func (f *Forge) DelayStatuses(d time.Duration) { f.statusDelay.Store(int64(d)) }
+
+func (f *Forge) serveStatus(w http.ResponseWriter, r *http.Request) {
+	time.Sleep(time.Duration(f.statusDelay.Load()))
+	f.api(func(c call) (any, error) { return object{}, c.setStatus() }).ServeHTTP(w, r)
 }
 
 // setStatus adds the commit status in the request's body.

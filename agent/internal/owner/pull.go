@@ -40,6 +40,7 @@ type pull struct {
 	slot      bool      // holds a token of Manager.replans
 	refreshed bool      // the files were marked again for the handover
 	unsettled bool      // has finished, and its files are not marked yet
+	replanned time.Time // when a plan of the agent's own stored its result, until Atlantis has finished it
 	emptyAt   time.Time // since when it has neither status nor locks
 }
 
@@ -131,7 +132,7 @@ func (p *pull) step(ctx context.Context) (progress bool, err error) {
 		return true, p.handle(ctx, inbox[urgent])
 	case leaving || starting:
 		return false, nil
-	case len(inbox) > 0 && (!p.replanning() || time.Since(inbox[0].Received) > replanPatience):
+	case len(inbox) > 0 && !p.behindReplan(inbox[0]):
 		return true, p.handle(ctx, inbox[0])
 	case len(p.state.Notices) > 0 && (p.state.Notices[0].User == "" || p.quiet(quietPatience)):
 		return true, p.postNotice(ctx)

@@ -21,6 +21,9 @@ const (
 const (
 	// replanPatience is how long an event waits for one of the agent's own plans, which would make Atlantis refuse it.
 	replanPatience = time.Minute
+	// checksPatience is how long Atlantis may take from storing a plan to updating its checks on the forge. It refuses
+	// other commands until then. The wait ends earlier if Atlantis is idle.
+	checksPatience = 5 * time.Second
 	// plansMax bounds the remembered plan commands. A project whose command is forgotten needs a person's plan.
 	plansMax = 200
 )
@@ -82,6 +85,11 @@ func replans(plans []ledger.Command, projects []compat.ProjectStatus, why string
 // replanning reports whether a command of the agent's own is running.
 func (p *pull) replanning() bool {
 	return slices.ContainsFunc(p.state.Running, func(c ledger.Command) bool { return c.Why != "" })
+}
+
+// behindReplan reports whether an event has to wait for a command of the agent's own.
+func (p *pull) behindReplan(e ledger.Entry) bool {
+	return p.replanning() && time.Since(e.Received) <= replanPatience || time.Since(p.replanned) < checksPatience
 }
 
 func (p *pull) takeSlot() bool {

@@ -25,6 +25,9 @@ func (p *pull) recordResults(ctx context.Context) error {
 	for _, r := range refusals {
 		p.recordRefusal(r)
 	}
+	if len(stored) > 0 && p.replanning() {
+		p.replanned = time.Now()
+	}
 	for _, s := range stored {
 		p.recordResult(s)
 	}
@@ -103,7 +106,7 @@ func (p *pull) recordPlan(cmd ledger.Command) {
 
 // settle records that Atlantis has finished, and marks the files as current.
 func (p *pull) settle(ctx context.Context) error {
-	p.unsettled = true
+	p.unsettled, p.replanned = true, time.Time{}
 	p.freeSlot()
 	if p.state.Closed {
 		if err := p.cleanUp(ctx); err != nil {
