@@ -181,6 +181,7 @@ chaos: test-deps ## cut, pause and kill nodes in every mode, fill their disks, d
 agent-chaos: test-deps ## kill, freeze and restart replicas and nodes under 20 pull requests; 10,000 unlocks through a faulty proxy
 	@mkdir -p $(BIN)/agent-chaos # what a failed run leaves to look at
 	LOCKCLUSTER_AGENT_UNLOCKS=10000 $(GO) test -count=1 -timeout 60m -v -run '^Test(ChaosUnlocks|LostQuorum|PlanAndApplyAcrossModes)' ./agent
+	LOCKCLUSTER_FULL=1 $(GO) test -count=1 -timeout 60m -v -run '^Test(Queue|RollingRestartKeepsPlans)' ./agent # with real Terraform
 	for carry in '' 1; do LOCKCLUSTER_AGENT_CARRY=$$carry LOCKCLUSTER_AGENT_PULLS=20 LOCKCLUSTER_AGENT_COMMANDS=200 LOCKCLUSTER_AGENT_FAULTS=30 \
 	  $(GO) test -count=1 -timeout 90m -v -artifacts -outputdir $(BIN)/agent-chaos -run '^TestChaos(Kills|Rolling)' ./agent; done
 
