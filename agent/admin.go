@@ -134,7 +134,7 @@ func (a Admin) Pulls(ctx context.Context) ([]Pull, error) {
 	if err != nil {
 		return nil, err
 	}
-	states, err := a.store.States(ctx)
+	states, _, err := a.store.States(ctx)
 	if err != nil {
 		return nil, err
 	}

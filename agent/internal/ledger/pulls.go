@@ -48,20 +48,26 @@ func (s *Store) State(ctx context.Context, id PullID) (State, error) {
 	return state, err
 }
 
-// States returns the states of all pull requests.
-func (s *Store) States(ctx context.Context) (map[PullID]State, error) {
+// States returns the states of all pull requests, and separately the pull requests whose record cannot be read.
+// It skips a record whose key names no pull request.
+func (s *Store) States(ctx context.Context) (states map[PullID]State, unreadable []PullID, err error) {
 	docs, err := s.Client.ListDocuments(ctx, s.books(), statePrefix)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	states := make(map[PullID]State, len(docs))
+	states = make(map[PullID]State, len(docs))
 	for i := range docs {
-		id, _ := ParsePullID(strings.TrimPrefix(docs[i].Key, statePrefix))
-		if states[id], err = decode[State](&docs[i]); err != nil {
-			return nil, err
+		id, ok := ParsePullID(strings.TrimPrefix(docs[i].Key, statePrefix))
+		if !ok {
+			continue
+		}
+		if state, err := decode[State](&docs[i]); err == nil {
+			states[id] = state
+		} else {
+			unreadable = append(unreadable, id)
 		}
 	}
-	return states, nil
+	return states, unreadable, nil
 }
 
 // Save stores the state and removes the entries from the inbox, atomically. It returns the log index.

@@ -133,7 +133,7 @@ func (p *pull) restore(ctx context.Context, mark string) (bool, error) {
 
 // sweepArchives deletes the archives that no seal names.
 func (m *Manager) sweepArchives(ctx context.Context) {
-	states, err := m.Store.States(ctx)
+	states, _, err := m.Store.States(ctx)
 	if err != nil {
 		return // until the next sweep
 	}
