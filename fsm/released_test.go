@@ -83,6 +83,9 @@ var unreachable = []string{
 	// nodes validate a request before they propose it.
 	"pull request #%d of %s",
 	"%w: %q has no fencing token, no revision or an unknown home",
+	// Broken invariants, which are not stored.
+	"%d locks are kept, %d are in the index of owners, and the counter says %d",
+	"kept lock %q is held, has no TTL or is not in the index of its owner",
 }
 
 // TestReleasedLogsReachEveryText checks that each text in the source of a release's rules is in a

@@ -28,6 +28,9 @@ func refusalLogs(t *testing.T, level int) (all []recording) {
 	if level >= command.LevelUsers {
 		add("waits", (*script).refusedWaits, (*script).endedSessions, (*script).deadlock, (*script).refusedUsers, (*script).maintenances)
 	}
+	if level >= command.LevelReplicas {
+		add("replicas", (*script).keptLocks, (*script).heartbeats, (*script).freeze, (*script).agentRecords)
+	}
 	return all
 }
 
@@ -193,6 +196,12 @@ func limitLogs(t *testing.T, level int) (all []recording) {
 	large := waitFor(edited(ownerLock("a", "y"), func(r *lockcluster.Acquire) { r.Value = make([]byte, lockcluster.ValueSizeMax) }))
 	s.do(slices.Repeat([]lockcluster.Request{large}, 16)...)
 	all = append(all, s.recording)
+
+	if level >= command.LevelReplicas {
+		s = begin("kept")
+		s.bulk(lockcluster.KeptMax+1, func(i int) lockcluster.Request { return ownerLock(fmt.Sprint(i), "x") })
+		fill(s, lockcluster.KeptMax, func(i int) lockcluster.Request { return releaseAndKeep(ownerLock(fmt.Sprint(i), "x")) })
+	}
 
 	s = queue("search", lockcluster.FeatureDeadlocks)
 	s.bulk(10_000, func(i int) lockcluster.Request { return ownerLock(fmt.Sprint("b", i), "y") })

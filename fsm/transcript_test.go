@@ -44,6 +44,9 @@ func transcribe(r recording) (*fsm.FSM, string) {
 
 func appendTexts(texts []string, results []lockcluster.Result) []string {
 	for _, res := range results {
+		if code := reflect.ValueOf(res).FieldByName("Code"); code.IsValid() && !code.IsZero() {
+			res.Text = code.String() // the text of a code is not stored, and may change
+		}
 		if res.Text != "" && !slices.Contains(texts, res.Text) {
 			texts = append(texts, res.Text)
 		}

@@ -24,8 +24,8 @@ func TestRequiredVersionIsInTheHistory(t *testing.T) {
 // repository, so the test sees HEAD, not the working tree.
 func TestProgramsOfReleases(t *testing.T) {
 	testutil.Long(t)
-	releases := testutil.Releases()
-	for _, dir := range []string{releases[len(releases)-1].Source(t), "../..", "."} {
+	required := testutil.Release{Commit: "d3d6c7f"} // by go.mod
+	for _, dir := range []string{required.Source(t), "../..", "."} {
 		run(t, dir, nil, "go", "mod", "download")
 	}
 	t.Cleanup(e2e.RemoveBinary)

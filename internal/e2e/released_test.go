@@ -74,13 +74,16 @@ const (
 	keyInLog      = "acme/infra/net/default/"
 )
 
-// TestRecordReleasedData writes testdata/released with the programs of the releases.
+// TestRecordReleasedData writes what is missing in testdata/released with the programs of the releases.
 func TestRecordReleasedData(t *testing.T) {
 	if os.Getenv("LOCKCLUSTER_RECORD") == "" {
-		t.Skip("LOCKCLUSTER_RECORD=1 records the data of the releases again")
+		t.Skip("LOCKCLUSTER_RECORD=1 records the data of a new release")
 	}
 	programs := map[string]string{}
 	for _, d := range allReleasedData() {
+		if _, err := os.Stat(d.file(".snap")); err == nil {
+			continue
+		}
 		if programs[d.Commit] == "" {
 			programs[d.Commit] = d.Binary(t)
 		}
@@ -101,7 +104,9 @@ func TestRecordReleasedData(t *testing.T) {
 			c.command(t, "locks acquire --pull 3 --async --timeout 1000h", keyInLog)
 			c.command(t, "locks maintenance start --repo acme/old --reason archived")
 		}
-		_ = os.Remove(d.file(".snap")) // save does not overwrite
+		if d.Level >= command.LevelReplicas {
+			c.command(t, "locks maintenance start --repo acme/frozen --reason audit --freeze")
+		}
 		c.command(t, "cluster snapshot save", d.file(".snap"))
 		c.All[0].terminate(t)
 		// Two large files only keep disk space free, and the node makes them again.

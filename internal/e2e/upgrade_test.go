@@ -4,19 +4,21 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/lockcluster/lockcluster/fsm/command"
 	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
-// TestRollingUpgrade replaces the nodes of the last release one by one under load, as docs/UPGRADING.md
+// TestRollingUpgrade replaces the nodes of the last release with a lower level one by one under load, as docs/UPGRADING.md
 // says. No node halts, the states stay equal, and no acknowledged lock is lost.
 func TestRollingUpgrade(t *testing.T) {
 	testutil.Long(t)
-	releases := testutil.Releases()
+	releases := slices.DeleteFunc(testutil.Releases(), func(r testutil.Release) bool { return r.Level == command.LevelMax })
 	old := releases[len(releases)-1].Binary(t)
 	c := Setup{Nodes: 3, Server: old}.Start(t)
 	run := func(args ...string) error {

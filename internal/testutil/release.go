@@ -15,7 +15,7 @@ type Release struct {
 }
 
 // Releases returns all releases, the oldest first.
-func Releases() []Release { return []Release{{"cbb9c9f", 1}, {"d3d6c7f", 8}} }
+func Releases() []Release { return []Release{{"cbb9c9f", 1}, {"d3d6c7f", 8}, {"58a78d1", 9}} }
 
 // Source extracts the release from the git history and returns its directory. Where the history is
 // missing, as in a shallow clone or a source archive, it skips the test.
