@@ -81,7 +81,8 @@ func (r *Rig) Start(name, addr string, argv, env []string) *Process {
 	r.check(err)
 	defer out.Close()
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = r.dir, env, out, out
+	cmd.Dir, cmd.Stdout, cmd.Stderr = r.dir, out, out
+	cmd.Env = append(slices.Clip(env), "RIG_PROCESS="+filepath.Base(out.Name()))
 	cmd.SysProcAttr = processAttributes()
 	r.check(cmd.Start())
 	p := &Process{Name: name, URL: "http://" + addr, PID: cmd.Process.Pid, log: out.Name(), done: make(chan struct{})}
@@ -189,7 +190,6 @@ func (r *Rig) WaitIdle() {
 	processes := slices.Clone(r.processes)
 	r.mu.Unlock()
 	testutil.WaitFor(r.t, patience, func() error {
-		running := 0
 		for _, p := range processes {
 			if p.Exited() || p.paused.Load() {
 				continue
@@ -198,10 +198,9 @@ func (r *Rig) WaitIdle() {
 			if err != nil {
 				return err
 			}
-			running += n
-		}
-		if held := r.held(); running > held {
-			return fmt.Errorf("%d commands are running, %d of them held", running, held)
+			if held := r.held(p); n > held {
+				return fmt.Errorf("%d commands are running on %s, %d of them held", n, p.Name, held)
+			}
 		}
 		return nil
 	})

@@ -45,6 +45,14 @@ type Options struct {
 	// RunSteps selects a custom workflow of only "run" steps. It starts no Terraform, so it is
 	// fast. It writes no plan file: apply with "atlantis apply -d PROJECT", which checks for none.
 	RunSteps bool
+	// StandIn selects the script that stands in for Terraform. It writes and reads plan files too, and is much faster.
+	StandIn bool
+	// Hooks adds a pre-workflow hook to every command; see [Pull.HoldHook].
+	Hooks bool
+	// HookDelay makes that hook slow. It implies Hooks.
+	HookDelay time.Duration
+	// PolicyChecks adds the step [Policy] after each plan. It passes, and Atlantis comments "Ran Policy Check".
+	PolicyChecks bool
 	// Files are added to the base branch, replacing generated ones. An atlantis.yaml may define
 	// workflows; their steps can run "rig-step plan" and "rig-step apply" (see [Rig.Hold]).
 	Files fakeforge.Files
@@ -55,12 +63,14 @@ type Rig struct {
 	Forge *fakeforge.Forge
 	Repo  *fakeforge.Repo
 
-	t   testing.TB
-	dir string
+	t    testing.TB
+	dir  string
+	opts Options
 
 	mu        sync.Mutex // guards what follows
 	processes []*Process
 	pulls     []*Pull
+	holds     []*Hold
 	commits   int
 }
 
@@ -71,7 +81,7 @@ func New(t testing.TB, opts Options) *Rig {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("git is not installed")
 	}
-	r := &Rig{t: t, dir: t.TempDir()}
+	r := &Rig{t: t, dir: t.TempDir(), opts: opts}
 	start := fakeforge.Start
 	if opts.GitLab {
 		start = fakeforge.StartGitLab
@@ -83,14 +93,36 @@ func New(t testing.TB, opts Options) *Rig {
 	r.Repo, err = r.Forge.CreateRepo(RepoName, baseFiles(opts))
 	r.check(err)
 	r.installScripts()
-	r.write("repos.yaml", serverConfig)
+	r.write("repos.yaml", serverConfig(opts))
 	return r
 }
 
-const serverConfig = `repos:
+// serverConfig returns the server-side configuration. Hooks and policy checks apply only to [RepoName].
+func serverConfig(opts Options) string {
+	config := `repos:
 - id: /.*/
   allow_custom_workflows: true
   allowed_overrides: [workflow, repo_locks, plan_requirements, apply_requirements]
+  policy_check: false
+- id: /` + RepoName + "$/\n"
+	if opts.Hooks || opts.HookDelay > 0 {
+		config += fmt.Sprintf("  pre_workflow_hooks: [run: rig-step hook$PULL_NUM - && sleep %.3f]\n", opts.HookDelay.Seconds())
+	}
+	if opts.PolicyChecks {
+		config += `  policy_check: true
+  custom_policy_check: true
+policies:
+  policy_sets: [{name: rules, path: ., source: local}]
+workflows:
+  default:
+` + policyStage
+	}
+	return config
+}
+
+const policyStage = `    policy_check:
+      steps:
+      - run: rig-step policy && echo "Policies passed"
 `
 
 const runStepsWorkflow = `workflows:
@@ -101,7 +133,7 @@ const runStepsWorkflow = `workflows:
     apply:
       steps:
       - run: rig-step apply && echo "Apply complete!"
-`
+` + policyStage
 
 func baseFiles(opts Options) fakeforge.Files {
 	if opts.Projects == nil {
@@ -124,7 +156,11 @@ func baseFiles(opts Options) fakeforge.Files {
 
 // Flags returns the flags of "atlantis server" for this rig, without a port or a locking database.
 func (r *Rig) Flags(dataDir string) []string {
-	return append(r.Forge.AtlantisFlags(), "--data-dir="+dataDir, "--repo-config="+filepath.Join(r.dir, "repos.yaml"), "--tf-download=false")
+	flags := r.Forge.AtlantisFlags()
+	if r.opts.PolicyChecks {
+		flags = append(flags, "--enable-policy-checks")
+	}
+	return append(flags, "--data-dir="+dataDir, "--repo-config="+filepath.Join(r.dir, "repos.yaml"), "--tf-download=false")
 }
 
 // Env returns the complete environment of Atlantis. It inherits only PATH, so that no setting or
@@ -143,10 +179,13 @@ func (r *Rig) SendTo(url string) { r.Forge.SetWebhook(url + "/events") }
 
 func (r *Rig) stop() {
 	r.mu.Lock()
-	processes, pulls := slices.Clone(r.processes), slices.Clone(r.pulls)
+	processes, pulls, holds := slices.Clone(r.processes), slices.Clone(r.pulls), slices.Clone(r.holds)
 	r.mu.Unlock()
 	for _, p := range processes {
 		p.Kill()
+	}
+	for _, h := range holds {
+		h.Release()
 	}
 	r.Forge.Close()
 	if !r.t.Failed() {
