@@ -38,7 +38,9 @@ func (f *fleet) confirm(view, action, result string) {
 // A release in the console discards the plan. The console drains a replica, and resumes a pull request whose apply was interrupted.
 func TestConsoleDirectsReplicas(t *testing.T) {
 	testutil.Long(t)
-	f := newFleet(t, atlantistest.Options{RunSteps: true}).pair()
+	f := newFleet(t, atlantistest.Options{RunSteps: true})
+	f.idle = true // a drain waits for applies
+	f.pair()
 	f.confirm("replicas", "drain", "Drained a.")
 	p := f.Open("a")
 	p.Expect("Ran Plan")

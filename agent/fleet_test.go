@@ -19,6 +19,7 @@ import (
 	"github.com/lockcluster/lockcluster/agent"
 	"github.com/lockcluster/lockcluster/internal/atlantistest"
 	"github.com/lockcluster/lockcluster/internal/e2e"
+	"github.com/lockcluster/lockcluster/internal/fakeforge"
 	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
@@ -52,11 +53,15 @@ func command(t testing.TB) string {
 	return bin
 }
 
-// fleet is a cluster, a fake forge, and stock Atlantis replicas under agents.
+// fleet is a cluster, a fake forge, and stock Atlantis replicas under agents. Each replica is busy: the apply of a
+// pull request in [busyRepo] is running on it.
 type fleet struct {
 	*atlantistest.Rig
 	t     testing.TB
 	nodes *e2e.Nodes
+	busy  *fakeforge.Repo
+	// idle starts replicas without that apply.
+	idle bool
 	// Flags for every agent and every Atlantis that is started afterwards. Later flags win.
 	agentFlags, atlantisFlags []string
 	// wrap returns a prefix for a replica's command, and the data directory to use under it; nil: none.
@@ -69,7 +74,8 @@ type fleet struct {
 // replica is an agent with its Atlantis.
 type replica struct {
 	*atlantistest.Process
-	addr string
+	addr  string
+	apply *atlantistest.Hold // keeps it busy; nil if it was started idle
 }
 
 // newFleet starts one node and no replica. The grace period is 3 s.
@@ -80,10 +86,15 @@ func newFleet(t testing.TB, opts atlantistest.Options) *fleet {
 
 func fleetOn(t testing.TB, nodes *e2e.Nodes, opts atlantistest.Options) *fleet {
 	t.Helper()
-	return &fleet{
+	f := &fleet{
 		Rig: atlantistest.New(t, opts), t: t, nodes: nodes, replicas: map[string]*replica{},
 		agentFlags: []string{"--endpoints=" + strings.Join(nodes.GRPC(), ","), "--grace=3s"},
 	}
+	var err error
+	if f.busy, err = f.Forge.CreateRepo(busyRepo, fakeforge.Files{"atlantis.yaml": busyConfig}); err != nil {
+		t.Fatal(err)
+	}
+	return f
 }
 
 // argv returns the command of a replica.
@@ -115,6 +126,9 @@ func (f *fleet) start(name string, agentFlags ...string) *replica {
 	})
 	if f.Forge.Webhook() == "" {
 		f.SendTo(r.URL)
+	}
+	if !f.idle {
+		f.occupy(r)
 	}
 	return r
 }
@@ -159,12 +173,15 @@ func (f *fleet) run(args ...string) string {
 	return string(out)
 }
 
-func (f *fleet) pulls() (pulls []agent.Pull, err error) {
+// pulls lists the pull requests of the test, without those that keep replicas busy.
+func (f *fleet) pulls() ([]agent.Pull, error) { return f.pullsOf(atlantistest.RepoName) }
+
+func (f *fleet) pullsOf(repo string) (pulls []agent.Pull, err error) {
 	out, err := f.nodes.Run(f.t.Context(), "pulls", "list", "-o", "json")
 	if err == nil {
 		err = json.Unmarshal(out, &pulls)
 	}
-	return pulls, err
+	return inRepo(repo, pulls), err
 }
 
 // await waits until a pull request has that state and owner; an empty name stands for any owner.
@@ -204,12 +221,16 @@ func (r *replica) signalAtlantis(t testing.TB, sig syscall.Signal) {
 	if err := syscall.Kill(pid, sig); err != nil {
 		t.Fatal(err)
 	}
+	if sig == syscall.SIGKILL { // the agent waits for orphaned applies
+		r.endApply()
+	}
 }
 
-// stop sends SIGTERM and waits for the agent to exit.
+// stop sends SIGTERM, ends the apply that keeps the replica busy, and waits for the agent to exit.
 func (r *replica) stop(t testing.TB) {
 	t.Helper()
 	r.Signal(syscall.SIGTERM)
+	r.endApply()
 	testutil.WaitFor(t, patience, r.Exited)
 }
 

@@ -60,6 +60,7 @@ func TestHandoverToAnUnseenReplicaKeepsPlans(t *testing.T) {
 	pull.Expect("1 to add")
 	f.await(pull, "a", agent.StateReady)
 
+	f.idle = true // starting an apply would give it time to be seen
 	f.SendTo(f.start("b").URL)
 	a.stop(t)
 	pull.Comment("atlantis apply").Expect("Apply complete!")

@@ -116,21 +116,14 @@ func TestFormerOwnerDeletesItsOldPlans(t *testing.T) {
 func TestFormerOwnersCommandsAreFenced(t *testing.T) {
 	testutil.Long(t)
 	t.Parallel()
-	f := newFleet(t, atlantistest.Options{RunSteps: true, Automerge: true, Projects: []string{"apply", "plan", "unlock"}})
-	f.atlantisFlags = []string{"--repo-config=" + writeTemp(t, "repos.yaml", `repos:
-- id: /.*/
-  allow_custom_workflows: true
-  allowed_overrides: [workflow]
-  pre_workflow_hooks:
-  - run: rig-step "hook$PULL_NUM" -
-`)}
+	f := newFleet(t, atlantistest.Options{RunSteps: true, Automerge: true, Hooks: true, Projects: []string{"apply", "plan", "unlock"}})
 	former := f.start("a")
 	var pulls []*atlantistest.Pull
 	var holds []*atlantistest.Hold
 	for _, name := range []string{"apply", "plan", "unlock"} { // the command, and its project
 		pull := f.Open(name)
 		pull.Expect("Plan made")
-		hold := f.Hold(atlantistest.Step("hook"+strconv.Itoa(pull.Number)), "default")
+		hold := pull.HoldHook()
 		pull.Comment("atlantis " + strings.Replace(name, "apply", "apply -d apply", 1))
 		hold.Wait()
 		pulls, holds = append(pulls, pull), append(holds, hold)
@@ -175,6 +168,7 @@ func TestRunStepsNeedAPlanWhenFilesAreLost(t *testing.T) {
 	pull := f.Open("a", "b")
 	pull.Expect("Ran Plan for 2 projects")
 	f.atlantisFlags = []string{"--allow-commands=apply,approve_policies"} // so that the agent's own plan fails
+	f.idle = true
 	second := f.start("b")
 	f.SendTo(second.URL)
 	first.stop(t)
@@ -187,7 +181,7 @@ func TestRunStepsNeedAPlanWhenFilesAreLost(t *testing.T) {
 	f.ExpectApplied()
 
 	second.stop(t)
-	f.atlantisFlags = nil
+	f.atlantisFlags, f.idle = nil, false
 	f.start("b")
 	pull.Comment("atlantis plan -d a").Expect("Plan made")
 	pull.Comment("atlantis apply -d a").Expect("Apply complete!")

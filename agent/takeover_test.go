@@ -173,6 +173,7 @@ func TestDrainMoveAndCancel(t *testing.T) {
 	t.Parallel()
 	const cancelled = "Cancelled all queued operations"
 	f := newFleet(t, atlantistest.Options{RunSteps: true})
+	f.idle = true // a drain waits for applies
 	f.start("a")
 	pull := f.Open("a", "b")
 	pull.Expect("Ran Plan for 2 projects")
@@ -275,5 +276,5 @@ func TestGitLabThroughTwoAgents(t *testing.T) {
 	second.Comment("atlantis plan").Expect("1 to add")
 	second.Close().Expect("Locks and plans deleted")
 	other.expectLocks(t)
-	f.expectReplicas(other.Name + " ready 0")
+	f.expectReplicas(other.Name + " ready 2") // those that kept the replicas busy
 }

@@ -90,7 +90,7 @@ func TestOneAddress(t *testing.T) {
 	other.expect(t, get, "/healthz", nil, http.StatusOK, "ok")
 	other.expect(t, get, "/readyz", nil, http.StatusOK, "ok")
 	other.expect(t, get, "/metrics", user, http.StatusOK, "\nlockcluster_agent_replicas 2\n")
-	owner.expect(t, get, "/metrics", user, http.StatusOK, "\nlockcluster_agent_pulls 1\n")
+	owner.expect(t, get, "/metrics", user, http.StatusOK, "\nlockcluster_agent_pulls 2\n") // one keeps it busy
 
 	// The cluster's API takes the caller's token, never the agent's.
 	token, err := os.ReadFile(tokenFile)
@@ -185,7 +185,7 @@ func TestAgentServesAtlantisCertificate(t *testing.T) {
 	}
 
 	// Other agents reach it at the same port.
-	f.atlantisFlags = nil
+	f.atlantisFlags, f.idle = nil, true
 	plain := f.start("plain")
 	f.run("replicas", "drain", "plain")
 	pull := f.Open("a")

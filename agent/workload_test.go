@@ -298,7 +298,7 @@ func (u *developer) plannedAfter(comments int) bool {
 func (u *developer) awaitState(what string, wanted func(agent.Pull) bool) (found agent.Pull, err error) {
 	err = u.poll(what+" on #"+strconv.Itoa(u.pull.Number), func() bool {
 		pulls, err := u.admin.Pulls(u.t.Context())
-		found = agent.Pull{}
+		pulls, found = inRepo(atlantistest.RepoName, pulls), agent.Pull{}
 		if i := slices.IndexFunc(pulls, func(p agent.Pull) bool { return p.Pull == u.pull.Number }); i >= 0 {
 			found = pulls[i]
 		}
@@ -386,7 +386,7 @@ func (w *workload) finish() history {
 		}
 		pulls, err := w.admin.Pulls(w.t.Context())
 		locks, lockErr := w.replica("a").Locks()
-		if len(pulls)+len(locks) > 0 {
+		if pulls = inRepo(atlantistest.RepoName, pulls); len(pulls)+len(locks) > 0 {
 			return fmt.Errorf("left after all merges: pull requests %+v, locks %q", pulls, locks)
 		}
 		return errors.Join(err, lockErr)
