@@ -119,6 +119,9 @@ type Pull struct {
 	PlanCopies int    `json:"plan_copies"`
 	Priority   string `json:"priority"`
 	Waits      []Wait `json:"waits"`
+	// Running and Waiting name the commands in flight and in the inbox, oldest first. A push is "autoplan".
+	Running []string `json:"running"`
+	Waiting []string `json:"waiting"`
 }
 
 // Wait is a pull request's place in the queue of a lock.
@@ -134,7 +137,7 @@ func (a Admin) Pulls(ctx context.Context) ([]Pull, error) {
 	if err != nil {
 		return nil, err
 	}
-	states, _, err := a.store.States(ctx)
+	states, unreadable, err := a.store.States(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -158,7 +161,15 @@ func (a Admin) Pulls(ctx context.Context) ([]Pull, error) {
 				p.PlanCopies++
 			}
 		}
-		p.State, p.Reason = describe(p, &state, state.Ownership == v.Owners[id].Revision, statuses[id])
+		takenOver := p.Owner != "" && state.Ownership == v.Owners[id].Revision
+		p.Running, p.Waiting = []string{}, waiting(v.Inbox[id], &state)
+		if takenOver {
+			p.Running = state.InFlight()
+		}
+		p.State, p.Reason = describe(p, &state, takenOver, statuses[id])
+		if slices.Contains(unreadable, id) {
+			p.State, p.Reason = StateNeedsPlan, "its record cannot be read: a new plan replaces it"
+		}
 		pulls = append(pulls, p)
 	}
 	return pulls, nil
@@ -180,9 +191,20 @@ func (a Admin) waits(ctx context.Context) (map[ledger.PullID][]Wait, error) {
 	return waits, err
 }
 
+// waiting returns the labels of the webhooks that Atlantis has not been given.
+func waiting(inbox []ledger.Entry, s *ledger.State) []string {
+	labels := []string{}
+	for _, e := range inbox {
+		if e.Order == "" && e.Command != ledger.NameLabels && !slices.ContainsFunc(s.Running, func(c ledger.Command) bool { return c.Received == e.Revision }) {
+			labels = append(labels, cmp.Or(e.Command, "webhook"))
+		}
+	}
+	return labels
+}
+
 func describe(p Pull, s *ledger.State, takenOver bool, status ledger.Status) (state, reason string) {
 	switch {
-	case s.ApplyUnknown || s.Applying() && (p.Owner == "" || !takenOver):
+	case s.ApplyUnknown || s.Applying() && !takenOver:
 		return StateApplyUnknown, "its replica failed during an apply: check the infrastructure, then plan or resume"
 	case p.Owner == "":
 		return StateBusy, "waiting for a replica"
@@ -190,6 +212,8 @@ func describe(p Pull, s *ledger.State, takenOver bool, status ledger.Status) (st
 		return StateBusy, "taking over"
 	case len(s.Running) > 0:
 		return StateBusy, strings.TrimSuffix("running "+s.Running[0].Name+": "+s.Running[0].Why, ": ")
+	case len(s.Finishing) > 0:
+		return StateBusy, "finishing " + s.Finishing[0]
 	case p.Inbox > 0:
 		return StateBusy, "delivering events"
 	case len(s.Todo) > 0:
@@ -273,6 +297,40 @@ func (a Admin) Resume(ctx context.Context, pull string) error {
 		return fmt.Errorf("%w: %s is not waiting for a person", lockcluster.ErrRefused, id)
 	}
 	return a.order(ctx, id, ledger.OrderResume, "")
+}
+
+// Interrupt ends the running plan of a pull request, named REPO#NUMBER, and waits until it has ended. It cancels the
+// remaining projects, sends SIGINT to the plan's processes, and discards all plans of the pull request.
+func (a Admin) Interrupt(ctx context.Context, pull string) error {
+	id, v, err := a.find(ctx, pull)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(v.Replicas)) {
+		if v.Replicas[name].Level < ledger.LevelInterrupt {
+			return fmt.Errorf("%w: the agent of replica %s cannot interrupt plans: upgrade all agents", lockcluster.ErrRefused, name)
+		}
+	}
+	before, err := a.store.State(ctx, id)
+	if err != nil {
+		return err
+	}
+	if !before.Interruptible() {
+		return fmt.Errorf("%w: %s is running %s: only a plan can be interrupted", lockcluster.ErrRefused, id, cmp.Or(strings.Join(before.InFlight(), " and "), "no command"))
+	}
+	if err := a.order(ctx, id, ledger.OrderInterrupt, before.Generation); err != nil {
+		return err
+	}
+	var now ledger.State
+	err = a.await(ctx, "the plan has not ended: watch \"lockcluster pulls list\"", func(*ledger.View) bool {
+		var unread error
+		now, unread = a.store.State(ctx, id)
+		return unread == nil && (now.Generation != before.Generation || now.Interrupted != before.Generation || len(now.InFlight()) == 0)
+	})
+	if err == nil && now.Generation != "" && now.Interrupted != before.Generation { // a closed one has no state
+		return fmt.Errorf("%w: the plan of %s ended or moved before it could be interrupted", lockcluster.ErrRefused, id)
+	}
+	return err
 }
 
 // SetPriority sets the priority in the queues of a pull request, named REPO#NUMBER. With 0 its labels decide again.

@@ -7,12 +7,13 @@
 //	web      the HTTP port: webhooks, pages, API
 //	forge    the webhooks and comments of each forge
 //	ledger   replicas, owners, inbox and states in the cluster
-//	owner    delivery, takeover, re-planning and the queue
+//	rules    delivery, takeover, re-planning and the queue, as a pure state machine
+//	owner    claims pull requests and executes the rules
 //	archive  a pull request's files as an archive
 //	carry    archives between agents
 //	peer     connections between agents
 //
-// docs/HIGH-AVAILABILITY.md describes what it promises.
+// docs/HIGH-AVAILABILITY.md describes what it promises, and DESIGN.md how.
 package agent
 
 import (

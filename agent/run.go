@@ -34,6 +34,8 @@ const (
 	startPoll = 50 * time.Millisecond
 	// startTimeout allows for Atlantis to download Terraform.
 	startTimeout = 10 * time.Minute
+	// searchTimeout allows for finding Atlantis's process behind a wrapper.
+	searchTimeout = 3 * time.Second
 	// Limits of the HTTP port.
 	connectionsMax = 4096
 	headerTimeout  = 10 * time.Second
@@ -119,7 +121,7 @@ func (r *replica) start(ctx, alive context.Context, store *ledger.Store, disk *c
 		return err
 	}
 	self := ledger.Replica{
-		Name: r.Name, Boot: rand.Text(), PublicKey: r.peers.PublicKey, Started: time.Now(),
+		Name: r.Name, Boot: rand.Text(), PublicKey: r.peers.PublicKey, Started: time.Now(), Level: ledger.Level,
 		Disks: disk.IDs(), Paths: strings.TrimSpace(r.settings.DataDir + " " + r.settings.PlanDir),
 	}
 	if err := awaitCluster(ctx, r.Log, func() (err error) {
@@ -170,6 +172,7 @@ func (r *replica) startAtlantis(ctx, alive context.Context) (version string, err
 		return "", err
 	}
 	r.atlantis = child.NewClient(r.process.Addr())
+	r.manager.Attach(r.atlantis, r.process)
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
@@ -225,7 +228,13 @@ func (r *replica) serve(ctx, alive context.Context) error {
 	var work sync.WaitGroup
 	rival := make(chan error, 1)
 	work.Go(func() { rival <- r.heartbeat(working) })
-	work.Go(func() { r.manager.WatchAtlantis(working, r.atlantis) })
+	work.Go(func() { r.manager.WatchAtlantis(working) })
+	work.Go(func() {
+		if ledger.Sleep(working, searchTimeout) && !r.process.Visible() {
+			r.Log.Warn("cannot see Atlantis's processes: while it is busy, commands wait 30 s for each other and no plan is copied or moved: " +
+				"run the agent on Linux, with /proc and as Atlantis's user")
+		}
+	})
 	err := r.adopt(ctx)
 	server := &http.Server{
 		Handler:           web.New(web.Config{Manager: r.manager, Atlantis: r.atlantis, Peers: r.peers, ClusterTLS: r.Client.TLS, Registry: r.registry}),

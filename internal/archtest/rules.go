@@ -191,6 +191,12 @@ var Rules = map[string]Rule{
 		Why:  "the agent is a client of the cluster; of compat only the model",
 		Ours: []string{"", "compat", "rpc/client", "agent/...", "internal/..."},
 	},
+	"agent/internal/rules": {
+		Why:   "the owner's decisions, which the simulation replays",
+		Ours:  []string{"", "compat", "agent/internal/forge", "agent/internal/ledger"},
+		Third: []string{},
+		Pure:  true,
+	},
 	"agent/...": {
 		Why:  "the agent is a client of the cluster; of compat only the model",
 		Ours: []string{"", "compat", "rpc/client", "agent/...", "internal/..."},

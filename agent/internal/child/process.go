@@ -27,8 +27,9 @@ type Launch struct {
 
 // Process is a running Atlantis with its descendants.
 type Process struct {
-	cmd  *exec.Cmd
-	port int
+	cmd    *exec.Cmd
+	port   int
+	clones []string // see clonePrefixes
 	// listener is Atlantis, once it listens (Linux only). cmd may be a wrapper that stays its parent.
 	listener atomic.Pointer[os.Process]
 	killing  atomic.Bool
@@ -61,7 +62,7 @@ func Start(l Launch) (*Process, error) {
 	}
 	// Shell scripts reuse the descriptors 3 to 9.
 	cmd.ExtraFiles = append(make([]*os.File, 7), locks...)
-	p := &Process{cmd: cmd, port: port, exited: make(chan struct{}), orphaned: make(chan struct{})}
+	p := &Process{cmd: cmd, port: port, clones: clonePrefixes(l.Settings.DataDir), exited: make(chan struct{}), orphaned: make(chan struct{})}
 	started := make(chan error)
 	go p.run(started)
 	if err := <-started; err != nil {

@@ -24,3 +24,9 @@ func (p *Process) awaitOrphans() {
 		}
 	}
 }
+
+// Workers needs procfs.
+func (p *Process) Workers() []Worker { return nil }
+
+// Interrupt needs procfs.
+func (w Worker) Interrupt() (signalled int) { return 0 }

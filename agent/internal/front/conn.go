@@ -141,6 +141,11 @@ type record interface {
 
 func (f *Front) recordOf(key string) record {
 	if text, ok := strings.CutPrefix(key, compat.LockKeyPrefix); ok {
+		for _, p := range f.probes() {
+			if p.lock().Key.Text() == text {
+				return p
+			}
+		}
 		return projectLock{f, compat.CanonicalText(text)}
 	}
 	if name, ok := compat.ParseCommandLockKey(key); ok {

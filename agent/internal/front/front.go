@@ -25,6 +25,8 @@ type Owners interface {
 	Owned(id ledger.PullID) Pull
 	// Queueing reports whether a plan that finds a lock held would wait for it.
 	Queueing(ctx context.Context) bool
+	// Probing returns the pull requests that need a call of [Pull.Unlocked].
+	Probing() []ledger.PullID
 }
 
 // Pull is one ownership of a pull request.
@@ -40,6 +42,8 @@ type Pull interface {
 	Stored(Stored)
 	// Unlocking reports whether Atlantis may be executing a command that deletes the pull request's locks.
 	Unlocking() bool
+	// Unlocked is called when Atlantis executes an unlock of the pull request.
+	Unlocked()
 	// Wait is called when a lock is refused. If the pull request joins its queue, or cannot, outcome says so.
 	Wait(ctx context.Context, req lockcluster.Acquire) (outcome string, granted bool)
 }
@@ -115,6 +119,7 @@ func (unowned) ReadFailed()         {}
 func (unowned) Writing() func()     { return func() {} }
 func (unowned) Stored(Stored)       {}
 func (unowned) Unlocking() bool     { return true }
+func (unowned) Unlocked()           {}
 
 func (unowned) Wait(context.Context, lockcluster.Acquire) (string, bool) { return "", false }
 

@@ -58,6 +58,11 @@ func (f *Front) scan(ctx context.Context, pattern string) (reply, error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, p := range f.probes() {
+		if p.id.Repo == filter.Repo {
+			locks = append(locks, p.lock())
+		}
+	}
 	number, err := f.scans.add(&scan{locks: locks, unlocking: filter.Repo != ""})
 	answer := redcon.AppendArray(redcon.AppendBulkString(redcon.AppendArray(nil, 2), "0"), len(locks))
 	for i := range locks {

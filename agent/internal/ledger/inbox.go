@@ -42,15 +42,18 @@ const (
 	OrderResume Order = "resume" // after an apply with an unknown outcome
 	// OrderPriority sets the priority named in Argument, or without one returns to that of the labels.
 	OrderPriority Order = "priority"
+	// OrderInterrupt ends the plan that runs under the generation in Argument. It needs [LevelInterrupt].
+	OrderInterrupt Order = "interrupt"
 )
 
 // Entry is a webhook or an order in the inbox.
 type Entry struct {
 	Pull     PullID
 	Received time.Time
-	Urgent   bool   `json:",omitempty"` // does not wait for running commands
+	Urgent   bool   `json:",omitempty"` // for agents of level 0: does not wait for running commands
 	Size     int    `json:",omitempty"` // of the stored webhook
 	Delivery string `json:",omitempty"` // the forge's id
+	Command  string `json:",omitempty"` // see [Command.Label]; agents of level 0 store none
 	Order    Order  `json:",omitempty"`
 	Argument string `json:",omitempty"`
 
@@ -65,7 +68,7 @@ func (e Entry) chunkKeys() (keys []string) {
 	return keys
 }
 
-// Enqueue stores a webhook. The entry needs Pull, and may have Urgent and Delivery.
+// Enqueue stores a webhook. The entry needs Pull, and may have Urgent, Command and Delivery.
 func (s *Store) Enqueue(ctx context.Context, e Entry, w forge.Webhook) error {
 	body := w.Body
 	w.Body = nil

@@ -85,7 +85,16 @@ type Replica struct {
 	Started   time.Time
 	Since     time.Time // when the record was last created, by the replica's clock
 	Stopping  bool      `json:",omitempty"`
+	Level     int       `json:",omitempty"`
 }
+
+// Levels of the protocol between agents. An agent consumes unknown orders and erases unknown fields of a state, so
+// those that matter are used only when all replicas have their level.
+const (
+	LevelInterrupt = 1
+	// Level is that of this agent.
+	Level = LevelInterrupt
+)
 
 // Owner assigns a pull request to one process. Without Boot it has been released, and Name is the preferred successor.
 type Owner struct {
@@ -111,6 +120,21 @@ type Command struct {
 	Tries int    `json:",omitempty"` // takeovers that have interrupted it
 }
 
+// Names for the webhooks that are no comments.
+const (
+	NameAutoplan = "autoplan" // only a label: its command is a plan
+	NameClose    = "close"
+	NameLabels   = "labels" // stored for the pull request's labels; Atlantis ignores it
+)
+
+// Label returns the command's name in listings and in the inbox. It has no arguments, which can hold secrets.
+func (c Command) Label() string {
+	if c.Pushed && c.Why == "" {
+		return NameAutoplan
+	}
+	return c.Name
+}
+
 // Notice is a text for the pull request that has not been posted yet.
 type Notice struct {
 	Text string
@@ -133,17 +157,20 @@ type State struct {
 	Seal       Seal `json:",omitzero"`
 	Template   forge.Template
 	Plans      []Command `json:",omitempty"` // those whose results are current, oldest first
-	Running    []Command `json:",omitempty"` // delivered, and not known to have finished
+	Running    []Command `json:",omitempty"` // delivered, and without a result so far
+	Finishing  []string  `json:",omitempty"` // labels of the other commands that have not ended; a successor ignores them
 	Todo       []Command `json:",omitempty"` // to be issued by the agent
 	Notices    []Notice  `json:",omitempty"`
 	Posting    Notice    `json:",omitzero"` // given to Atlantis, which may not have posted it yet
 	// PlannedAt is a log index: nobody who requested an apply up to it can have read the current plan.
 	PlannedAt   uint64 `json:",omitempty"`
+	FailedAt    uint64 `json:",omitempty"` // equals PlannedAt if a failed command has raised that, not a plan
 	CancelledAt uint64 `json:",omitempty"` // log index of the latest cancel comment
 	// InterruptedAt is the log index of the takeover or close that set ApplyUnknown or Closed. Only a plan that was
 	// requested later clears them.
 	InterruptedAt uint64 `json:",omitempty"`
 	NeedsPlan     string `json:",omitempty"` // why all plans were discarded, until the next one is stored
+	Interrupted   string `json:",omitempty"` // the generation in which an operator last interrupted a plan
 	ApplyUnknown  bool   `json:",omitempty"`
 	Closed        bool   `json:",omitempty"`
 
@@ -157,6 +184,22 @@ type State struct {
 // Applying reports whether a command that changes infrastructure or Terraform state may be running.
 func (s *State) Applying() bool {
 	return slices.ContainsFunc(s.Running, func(c Command) bool { return c.ChangesState() })
+}
+
+// InFlight returns the labels of the commands that have not ended.
+func (s *State) InFlight() []string {
+	labels := append([]string{}, s.Finishing...)
+	for _, cmd := range s.Running {
+		labels = append(labels, cmd.Label())
+	}
+	return labels
+}
+
+// Interruptible reports whether a plan is in flight, and no command that changes state.
+func (s *State) Interruptible() bool {
+	labels := s.InFlight()
+	return (slices.Contains(labels, forge.Plan) || slices.Contains(labels, NameAutoplan)) &&
+		!slices.ContainsFunc(labels, func(name string) bool { return forge.Command{Name: name}.ChangesState() })
 }
 
 // encode marshals a record, which cannot fail.

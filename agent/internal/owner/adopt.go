@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockcluster/lockcluster/agent/internal/child"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/rules"
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/internal/pullstatus"
 )
@@ -88,7 +89,7 @@ func (m *Manager) adopt(ctx context.Context, id ledger.PullID, status ledger.Sta
 	if err != nil {
 		return "", err
 	}
-	return "", m.Disk.Mark(id.Repo, id.Number, markOf(&state, status))
+	return "", m.Disk.Mark(id.Repo, id.Number, rules.MarkOf(&state, status))
 }
 
 // sameCommit allows for Bitbucket Cloud, which abbreviates commits.

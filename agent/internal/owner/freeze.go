@@ -29,21 +29,17 @@ func (m *Manager) freezes(ctx context.Context, repo string) ([]lockcluster.Maint
 	}), err
 }
 
-// frozen returns why a freeze forbids a command, or "". It retries until the cluster responds.
+// frozen returns why a freeze forbids a command, or "".
 func (p *pull) frozen(ctx context.Context, cmd forge.Command) (why string, err error) {
 	if !cmd.ChangesState() {
 		return "", nil
 	}
-	err = ledger.Retry(ctx, func() error {
-		freezes, err := p.m.freezes(ctx, p.id.Repo)
-		if err != nil || len(freezes) == 0 {
-			return err
-		}
-		status, err := p.m.Store.Status(ctx, p.id)
-		why = freezeObjection(freezes, workspacesOf(cmd, status))
-		return err
-	})
-	return why, err
+	freezes, err := p.m.freezes(ctx, p.id.Repo)
+	if err != nil || len(freezes) == 0 {
+		return "", err
+	}
+	status, err := p.m.Store.Status(ctx, p.id)
+	return freezeObjection(freezes, workspacesOf(cmd, status)), err
 }
 
 // workspacesOf returns the workspaces that a command may change, or none if only the repository's configuration says which.
@@ -51,7 +47,7 @@ func workspacesOf(cmd forge.Command, status ledger.Status) (workspaces []string)
 	switch {
 	case cmd.Targeted() && cmd.Project == "":
 		return []string{cmp.Or(cmd.Workspace, forge.DefaultWorkspace)}
-	case cmd.Name != apply, !cmd.LiteralProject && regexp.QuoteMeta(cmd.Project) != cmd.Project: // these can select projects that were never planned
+	case cmd.Name != forge.Apply, !cmd.LiteralProject && regexp.QuoteMeta(cmd.Project) != cmd.Project: // these can select projects that were never planned
 		return nil
 	}
 	for _, p := range status.Decoded().Projects {

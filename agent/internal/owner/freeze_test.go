@@ -17,15 +17,15 @@ func TestFreezeOfAWorkspaceRefusesWhatMayTouchIt(t *testing.T) {
 		locks   []lockcluster.Lock
 		refused bool
 	}{
-		{forge.Command{Name: apply}, []lockcluster.Lock{staging}, false},
-		{forge.Command{Name: apply}, []lockcluster.Lock{staging, prod}, true},
-		{forge.Command{Name: apply}, nil, true},
-		{forge.Command{Name: apply, Dir: "a"}, []lockcluster.Lock{prod}, false},
-		{forge.Command{Name: apply, Workspace: "prod"}, []lockcluster.Lock{staging}, true},
-		{forge.Command{Name: apply, Project: "a-staging"}, []lockcluster.Lock{staging, prod}, false},
-		{forge.Command{Name: apply, Project: "a-prod"}, []lockcluster.Lock{staging, prod}, true},
-		{forge.Command{Name: apply, Project: "unplanned"}, []lockcluster.Lock{staging}, true},
-		{forge.Command{Name: apply, Project: "a-.*"}, []lockcluster.Lock{staging}, true},
+		{forge.Command{Name: forge.Apply}, []lockcluster.Lock{staging}, false},
+		{forge.Command{Name: forge.Apply}, []lockcluster.Lock{staging, prod}, true},
+		{forge.Command{Name: forge.Apply}, nil, true},
+		{forge.Command{Name: forge.Apply, Dir: "a"}, []lockcluster.Lock{prod}, false},
+		{forge.Command{Name: forge.Apply, Workspace: "prod"}, []lockcluster.Lock{staging}, true},
+		{forge.Command{Name: forge.Apply, Project: "a-staging"}, []lockcluster.Lock{staging, prod}, false},
+		{forge.Command{Name: forge.Apply, Project: "a-prod"}, []lockcluster.Lock{staging, prod}, true},
+		{forge.Command{Name: forge.Apply, Project: "unplanned"}, []lockcluster.Lock{staging}, true},
+		{forge.Command{Name: forge.Apply, Project: "a-.*"}, []lockcluster.Lock{staging}, true},
 		{forge.Command{Name: forge.Import}, []lockcluster.Lock{staging}, true},
 		{forge.Command{Name: forge.State, Workspace: "staging"}, nil, false},
 	} {

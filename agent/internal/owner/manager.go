@@ -1,8 +1,6 @@
 // Package owner decides which pull requests this replica owns, and delivers their events to Atlantis.
 //
-// Each owned pull request has one goroutine, which takes it over, delivers its inbox in order, and hands it on.
-// Before Atlantis is given anything, the pull request's replicated state says so. A successor therefore knows
-// whether its files are current, what was interrupted, and whether an apply may have run.
+// Each owned pull request has one goroutine, which executes what package rules decides. See agent/DESIGN.md.
 package owner
 
 import (
@@ -17,8 +15,8 @@ import (
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/carry"
 	"github.com/lockcluster/lockcluster/agent/internal/child"
-	"github.com/lockcluster/lockcluster/agent/internal/front"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/rules"
 )
 
 const (
@@ -95,13 +93,13 @@ func (m *Manager) reconcile(ctx context.Context, v *ledger.View, tasks *sync.Wai
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for id, p := range m.pulls {
-		switch {
-		case v.Owners[id].Revision == p.fence.Revision:
-			if wakeAll || len(v.Inbox[id]) > 0 {
-				p.wake()
+		if v.Owners[id].Revision != p.Fence().Revision {
+			p.cancel()
+			if p.exited.Load() && m.atlantis.activity(id) == rules.Ended {
+				delete(m.pulls, id)
 			}
-		case p.end(m.atlantis.idleAt()):
-			delete(m.pulls, id)
+		} else if wakeAll || len(v.Inbox[id]) > 0 {
+			p.wake()
 		}
 	}
 	for id, o := range v.Owners {
@@ -235,14 +233,6 @@ func (m *Manager) find(id ledger.PullID) *pull {
 	return m.pulls[id]
 }
 
-// Owned implements [front.Owners].
-func (m *Manager) Owned(id ledger.PullID) front.Pull {
-	if p := m.find(id); p != nil && p.serving() {
-		return p
-	}
-	return nil
-}
-
 // Stop ends the deliveries. Each pull request is handed over when Atlantis has finished its commands.
 func (m *Manager) Stop() {
 	m.stopping.Store(true)
@@ -268,5 +258,5 @@ func (m *Manager) Drain(ctx context.Context) {
 
 // Applying reports whether Atlantis may be running a command that changes infrastructure.
 func (m *Manager) Applying() bool {
-	return m.calls.unanswered.Load() > 0 || slices.ContainsFunc(m.all(), (*pull).applying)
+	return m.calls.unanswered.Load() > 0 || slices.ContainsFunc(m.all(), func(p *pull) bool { return p.gate.Load().Applying })
 }

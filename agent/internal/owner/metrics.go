@@ -5,15 +5,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
-)
-
-// What becomes of an acknowledged webhook.
-const (
-	outcomeDelivered  = "delivered"
-	outcomeRefused    = "refused"
-	outcomeExpired    = "expired"
-	outcomeUnreadable = "unreadable"
-	outcomeUnknown    = "unknown"
+	"github.com/lockcluster/lockcluster/agent/internal/rules"
 )
 
 // Metrics are those of a [Manager].
@@ -41,8 +33,8 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		copyFailures: counter("plan_copy_failures_total", "Failed attempts to copy the plans of a pull request to another replica."),
 		replans:      counter("replans_total", "Commands that the agent issued by itself."),
 	}
-	for _, outcome := range []string{outcomeDelivered, outcomeRefused, outcomeExpired, outcomeUnreadable, outcomeUnknown} {
-		m.events.WithLabelValues(outcome)
+	for _, outcome := range []rules.Outcome{rules.Delivered, rules.Refused, rules.Expired, rules.Unreadable, rules.Unknown, rules.Dropped} {
+		m.events.WithLabelValues(string(outcome))
 	}
 	return m
 }
@@ -56,6 +48,10 @@ func (m *Metrics) observe(manager *Manager) {
 	}
 	gauge("pulls", "Pull requests that this replica owns.", func(v *ledger.View) int { return v.Load()[manager.Self.Name] })
 	gauge("archive_bytes", "Size of the plan archives on this replica.", func(*ledger.View) int { return int(manager.Carrier.Used()) })
+	gauge("unexplained_command_seconds", "Longest time for which a command has shown no sign of life, without proof of its end.", func(*ledger.View) (n int) {
+		manager.atlantis.record(func(c *rules.Census) { n = int(c.Unexplained().Seconds()) })
+		return n
+	})
 	gauge("replicas", "Running replicas. Every agent reports the same number.", func(v *ledger.View) int { return len(v.Replicas) })
 	gauge("inbox_entries", "Webhooks and orders that wait for their owner. Every agent reports the same number.", (*ledger.View).Pending)
 }

@@ -2,13 +2,14 @@ package owner
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/lockcluster/lockcluster/agent/internal/child"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/rules"
 )
 
 const (
@@ -19,13 +20,37 @@ const (
 	silenceMax = 3 * time.Second
 )
 
-// monitor is what is known about Atlantis. It counts operations, but does not say whose they are.
+// monitor is what is known about Atlantis.
 type monitor struct {
-	client atomic.Pointer[child.Client] // set before the first response
+	client  *child.Client
+	process *child.Process
 
 	mu       sync.Mutex // guards what follows
+	census   rules.Census
 	answered time.Time
 	idle     time.Time // start of the last request that found no operation
+}
+
+func (a *monitor) record(f func(*rules.Census)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	f(&a.census)
+}
+
+// calling announces an HTTP request for a pull request.
+func (a *monitor) calling(id ledger.PullID) (called func(rules.Answer)) {
+	a.record(func(c *rules.Census) { c.Calling(id) })
+	return func(answer rules.Answer) { a.record(func(c *rules.Census) { c.Called(id, time.Now(), answer) }) }
+}
+
+func (a *monitor) activity(id ledger.PullID) (activity rules.Activity) {
+	a.record(func(c *rules.Census) { activity = c.Activity(id) })
+	return activity
+}
+
+func (a *monitor) busy() (ids []ledger.PullID) {
+	a.record(func(c *rules.Census) { ids = c.Busy() })
+	return ids
 }
 
 func (a *monitor) idleAt() time.Time {
@@ -34,37 +59,89 @@ func (a *monitor) idleAt() time.Time {
 	return a.idle
 }
 
-// Responsive reports whether Atlantis has answered recently.
-func (m *Manager) Responsive() bool {
-	m.atlantis.mu.Lock()
-	defer m.atlantis.mu.Unlock()
-	return time.Since(m.atlantis.answered) < silenceMax
+func (a *monitor) intake() rules.Intake {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case time.Since(a.answered) > silenceMax:
+		return rules.Unresponsive
+	case a.census.Braking() && a.process.Visible():
+		return rules.Braking
+	}
+	return rules.Accepting
 }
 
+// workers returns Atlantis's child processes by pull request. Directories can be nested, so it omits a child that may
+// belong to two.
+func (a *monitor) workers() map[ledger.PullID][]child.Worker {
+	found, busy := map[ledger.PullID][]child.Worker{}, a.busy()
+	for _, w := range a.process.Workers() {
+		ids := slices.DeleteFunc(slices.Clone(busy), func(id ledger.PullID) bool { return !w.In(child.Pull{Repo: id.Repo, Number: id.Number}) })
+		if len(ids) == 1 {
+			found[ids[0]] = append(found[ids[0]], w)
+		}
+	}
+	return found
+}
+
+func (p *pull) signal() (sent rules.Signalled) {
+	for _, w := range p.m.atlantis.workers()[p.id] {
+		sent.Processes += w.Interrupt()
+	}
+	if sent.Processes > 0 {
+		p.log.Warn("interrupted the plan", "processes", sent.Processes)
+	}
+	return sent
+}
+
+// Attach sets the Atlantis of this replica. It must precede [Manager.WatchAtlantis] and [Manager.Run].
+func (m *Manager) Attach(client *child.Client, process *child.Process) {
+	m.atlantis.client, m.atlantis.process = client, process
+}
+
+// Responsive reports whether Atlantis has answered recently.
+func (m *Manager) Responsive() bool { return m.atlantis.intake() != rules.Unresponsive }
+
 // WatchAtlantis polls Atlantis's status until ctx ends.
-func (m *Manager) WatchAtlantis(ctx context.Context, client *child.Client) {
-	m.atlantis.client.Store(client)
+func (m *Manager) WatchAtlantis(ctx context.Context) {
 	var polled time.Time
 	for ok := true; ok; ok = ledger.Sleep(ctx, busyPoll) {
-		busy := slices.DeleteFunc(m.all(), func(p *pull) bool { return !p.dirty() })
-		if len(busy) == 0 && time.Since(polled) < idlePoll {
+		if len(m.atlantis.busy()) == 0 && time.Since(polled) < idlePoll {
 			continue
 		}
 		polled = time.Now()
 		limited, cancel := context.WithTimeout(ctx, silenceMax)
-		status, err := client.Status(limited)
-		if cancel(); err != nil || status.ShuttingDown {
-			continue
+		status, err := m.atlantis.client.Status(limited)
+		cancel()
+		if err == nil && !status.ShuttingDown {
+			m.count(rules.Sample{From: polled, To: time.Now(), Count: status.InProgress})
 		}
-		m.atlantis.mu.Lock()
-		if m.atlantis.answered = time.Now(); status.InProgress == 0 {
-			m.atlantis.idle = polled
+	}
+}
+
+// count passes a sample to the census, and its verdicts to the pull requests.
+func (m *Manager) count(s rules.Sample) {
+	a := &m.atlantis
+	var alive []ledger.PullID
+	if s.Count > 0 {
+		alive = slices.Collect(maps.Keys(a.workers()))
+	}
+	a.mu.Lock()
+	ended, doubted := a.census.Add(s, alive)
+	a.answered = s.To
+	if s.Count == 0 {
+		a.idle = s.From
+	}
+	a.mu.Unlock()
+	for _, id := range doubted {
+		if p := m.find(id); p != nil {
+			p.observe(rules.Doubted{})
 		}
-		m.atlantis.mu.Unlock()
-		if status.InProgress == 0 {
-			for _, p := range busy {
-				p.wake()
-			}
+	}
+	for _, v := range ended {
+		if p := m.find(v.Pull); p != nil {
+			p.log.Info("commands ended", "idle_ns", v.At.UnixNano())
+			p.wake()
 		}
 	}
 }

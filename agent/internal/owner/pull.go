@@ -1,237 +1,184 @@
 package owner
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/rules"
+	"github.com/lockcluster/lockcluster/compat"
 )
 
-const (
-	// errorPause follows a step that failed for a reason other than the cluster, such as the disk.
-	errorPause = 5 * time.Second
-	// lingerTime is how long a pull request without status and locks keeps its owner, for an API call that needs one.
-	lingerTime = 10 * time.Second
-)
-
-// errHandedOver ends the goroutine of a pull request that was released or forgotten.
-var errHandedOver = errors.New("handed over")
-
-// pull is one ownership of a pull request.
+// pull is one ownership of a pull request. Its goroutine feeds events to the rules and performs their effects.
 type pull struct {
-	activity
-	sealer
-	waiter
 	m        *Manager
 	id       ledger.PullID
-	fence    ledger.Fence
 	log      *slog.Logger
 	cancel   context.CancelFunc
+	exited   atomic.Bool
+	gate     atomic.Pointer[rules.Gate]
+	changed  chan struct{}
 	requests chan request
 
-	// Only the pull request's goroutine uses what follows.
-	state     ledger.State
-	handled   []uint64  // revisions of removed entries that the mirror may still show
-	moveTo    string    // the replica that an operator has chosen
-	slot      bool      // holds a token of Manager.replans
-	refreshed bool      // the files were marked again for the handover
-	unsettled bool      // has finished, and its files are not marked yet
-	replanned time.Time // when a plan of the agent's own stored its result, until Atlantis has finished it
-	emptyAt   time.Time // since when it has neither status nor locks
+	mu       sync.Mutex // guards observed
+	observed []rules.Event
+
+	// Only the pull request's goroutine changes what follows.
+	rules    rules.Pull
+	removed  []uint64                      // revisions of entries that the mirror may still show
+	labels   map[uint64]string             // of the entries that an older agent has stored without one
+	awaiting map[uint64]context.CancelFunc // by ticket
+	request  request                       // that the rules are deciding on
+	slot     bool                          // holds a token of Manager.replans
+	stopCopy func()
 }
 
 func newPull(m *Manager, fence ledger.Fence, cancel context.CancelFunc) *pull {
-	return &pull{
-		activity: activity{changed: make(chan struct{}, 1)}, m: m, id: fence.Pull, fence: fence, cancel: cancel,
-		log: m.Log.With("repo", fence.Pull.Repo, "pull", fence.Pull.Number), requests: make(chan request),
-		waiter: waiter{outcomes: map[uint64]lockcluster.Result{}, awaiting: map[uint64]context.CancelFunc{}},
+	p := &pull{
+		m: m, id: fence.Pull, log: m.Log.With("repo", fence.Pull.Repo, "pull", fence.Pull.Number), cancel: cancel,
+		changed: make(chan struct{}, 1), requests: make(chan request),
+		labels: map[uint64]string{}, awaiting: map[uint64]context.CancelFunc{}, stopCopy: func() {},
+	}
+	p.rules.Config = rules.Config{
+		Fence: fence, Self: m.Self.Name, Nonce: rand.Text(), Executable: m.Settings.Executable, PolicyChecks: m.Settings.PolicyChecks,
+		KeyOf: func(project compat.ProjectStatus) lockcluster.Key { return m.Store.KeyOf(p.id, project) },
+	}
+	p.gate.Store(&rules.Gate{})
+	return p
+}
+
+func (p *pull) wake() {
+	select {
+	case p.changed <- struct{}{}:
+	default:
 	}
 }
 
-// Fence implements [front.Pull].
-func (p *pull) Fence() ledger.Fence { return p.fence }
-
-// end ends the ownership, and reports whether nothing of it is left in this process or in Atlantis.
-func (p *pull) end(idle time.Time) bool {
-	p.cancel()
-	p.update(func() { p.ended = true })
-	p.finish(idle)
-	return p.is(func() bool { return p.exited && !p.isDirty })
+// observe queues an event from another goroutine. No command starts while events are queued, which bounds them.
+func (p *pull) observe(e rules.Event) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.observed = append(p.observed, e)
+	p.wake()
 }
 
+// run serves the pull request until its ownership ends.
 func (p *pull) run(ctx context.Context) {
-	defer p.update(func() { p.ended, p.exited = true, true })
-	defer p.freeSlot()
-	defer p.stopSealing()
-	for {
-		progress, err := p.step(ctx)
-		switch {
-		case errors.Is(err, errHandedOver) || ctx.Err() != nil:
-			return
-		case errors.Is(err, ledger.ErrFenced):
-			p.log.Warn("another replica has taken over the pull request")
-			return
-		case err != nil:
-			p.log.Error("cannot work on the pull request: retrying", "error", err)
-			ledger.Sleep(ctx, errorPause)
-		case !progress:
-			select {
-			case <-ctx.Done():
-			case <-p.changed:
-			case r := <-p.requests:
-				r.answer <- p.admit(ctx, r)
-			}
-		}
+	var err error
+	for err == nil && p.rules.Phase != rules.Gone {
+		err = p.turn(ctx)
 	}
+	if errors.Is(err, ledger.ErrFenced) {
+		p.log.Warn("another replica has taken over the pull request")
+	}
+	p.cancel()
+	p.holdSlot(false)
+	p.stopCopy()
+	p.exited.Store(true)
 }
 
-// step does the most urgent thing that can be done now, and reports whether there was one. Calls to the cluster are
-// retried until they succeed, so an unreachable cluster suspends the pull request.
-func (p *pull) step(ctx context.Context) (progress bool, err error) {
-	if !p.serving() {
-		return true, p.takeOver(ctx)
-	}
-	if p.is(func() bool { return len(p.stored)+len(p.refusals) > 0 }) {
-		return true, p.recordResults(ctx)
-	}
-	if p.finish(p.m.atlantis.idleAt()) || p.unsettled {
-		return true, p.settle(ctx)
-	}
-	if len(p.state.Running) == 0 && !p.m.Settings.PolicyChecks && p.lingering() { // a policy check follows the plan's result
-		p.update(func() { p.sole = false })
-		return true, p.markFiles(ctx)
-	}
-	if progress, err := p.tendQueue(ctx); progress || err != nil {
-		return progress, err
-	}
-	copying, err := p.tendSeal(ctx)
+// turn passes on the observations, or without any a tick. If that has no effect, it waits for a change.
+func (p *pull) turn(ctx context.Context) error {
+	now, err := p.look(ctx) // first, so that the end of a command never overtakes its result
 	if err != nil {
-		return false, err
+		return err
 	}
-	inbox, successor, leaving := p.look()
-	p.refreshed = p.refreshed && leaving
-	starting := p.starting()
-	p.repostRefusal()
-	patience := quietPatience
-	if p.m.Settings.PolicyChecks {
-		patience = policyPatience
+	p.mu.Lock()
+	observed := p.observed
+	p.observed = nil
+	p.mu.Unlock()
+	for _, e := range observed {
+		if err := p.execute(ctx, p.step(e)); err != nil {
+			return err
+		}
 	}
-	urgent := slices.IndexFunc(inbox, func(e ledger.Entry) bool { return e.Urgent })
-	switch {
-	case leaving && !p.dirty() && !copying && !p.refreshed:
-		return true, p.refresh(ctx)
-	case leaving && !p.dirty() && !copying:
-		return true, p.handOver(ctx, successor)
-	case !p.m.Responsive():
-		return false, nil
-	case urgent >= 0 && (inbox[urgent].Order != "" || urgent == 0 && !starting || p.replanning() || leaving):
-		return true, p.handle(ctx, inbox[urgent])
-	case leaving || starting:
-		return false, nil
-	case len(inbox) > 0 && !p.behindReplan(inbox[0]):
-		return true, p.handle(ctx, inbox[0])
-	case len(p.state.Notices) > 0 && (p.state.Notices[0].User == "" || p.quiet(quietPatience)):
-		return true, p.postNotice(ctx)
-	case len(p.state.Todo) > 0 && len(p.state.Running) == 0 && !p.state.ApplyUnknown && p.quiet(patience) && p.takeSlot():
-		return true, p.issue(ctx)
-	case !p.emptyAt.IsZero() && !p.dirty() && len(p.state.Todo) == 0 && (p.state.Closed || time.Since(p.emptyAt) > lingerTime):
-		return true, p.forget(ctx)
+	if len(observed) > 0 {
+		return nil
 	}
-	return false, nil
+	effects := p.step(now)
+	if len(effects) > 0 {
+		return p.execute(ctx, effects)
+	}
+	p.watchTickets(ctx)
+	var requests chan request
+	if p.rules.AtRest() {
+		requests = p.requests
+	}
+	select {
+	case <-ctx.Done():
+	case <-p.changed:
+	case p.request = <-requests:
+		return p.execute(ctx, p.step(p.request.Requested))
+	}
+	return ctx.Err()
 }
 
-// look returns the pull request's inbox, and whether it should go to another replica.
-func (p *pull) look() (inbox []ledger.Entry, successor string, leaving bool) {
-	self := p.m.Self.Name
+func (p *pull) step(e rules.Event) []rules.Effect {
+	effects := p.rules.Step(time.Now(), e)
+	p.gate.Store(new(p.rules.Gate()))
+	p.holdSlot(p.rules.NeedsSlot())
+	return effects
+}
+
+// look returns the pull request's surroundings.
+func (p *pull) look(ctx context.Context) (rules.Tick, error) {
+	self := p.m.Self
+	t := rules.Tick{Slot: p.slot}
 	p.m.Mirror.Read(func(v *ledger.View) {
-		p.handled = slices.DeleteFunc(p.handled, func(revision uint64) bool {
+		gone := func(revision uint64) bool {
 			return !slices.ContainsFunc(v.Inbox[p.id], func(e ledger.Entry) bool { return e.Revision == revision })
-		})
-		inbox = slices.DeleteFunc(slices.Clone(v.Inbox[p.id]), func(e ledger.Entry) bool { return slices.Contains(p.handled, e.Revision) })
-		if p.moveTo != "" && (p.moveTo == self || !slices.Contains(v.Available(), p.moveTo)) {
-			p.moveTo = ""
 		}
-		leaving = v.Drained[self] && len(v.Available()) > 0 && !slices.Contains(v.Available(), self)
-	})
-	if p.moveTo != "" {
-		return inbox, p.moveTo, true
-	}
-	return inbox, self, leaving || p.m.Stopping()
-}
-
-// save stores the state, and removes the entries from the inbox with it. It returns the log index.
-func (p *pull) save(ctx context.Context, done ...ledger.Entry) (index uint64, err error) {
-	if err := p.cancelStale(ctx); err != nil {
-		return 0, err
-	}
-	p.update(func() {
-		p.waits, p.priority = slices.Clone(p.state.Queue.Waits), p.state.Priority()
-		p.planning = slices.ContainsFunc(p.state.Running, isPlan)
-	})
-	err = ledger.Retry(ctx, func() (err error) {
-		index, err = p.m.Store.Save(ctx, p.fence, &p.state, done...)
-		return err
-	})
-	for _, e := range done {
-		if err == nil {
-			p.handled = append(p.handled, e.Revision)
-		}
-	}
-	return index, err
-}
-
-func (p *pull) status(ctx context.Context) (status ledger.Status, err error) {
-	err = ledger.Retry(ctx, func() (err error) {
-		status, err = p.m.Store.Status(ctx, p.id)
-		return err
-	})
-	return status, err
-}
-
-func (p *pull) cleanUp(ctx context.Context) error {
-	return ledger.Retry(ctx, func() error { return p.m.Store.CleanUp(ctx, p.fence) })
-}
-
-// refresh prepares the last copy before a handover. A replica may have just started or died, one that failed to take
-// a copy may have recovered, and an operator may have changed a lock or the mode.
-func (p *pull) refresh(ctx context.Context) error {
-	if err := p.m.Mirror.Sync(ctx, p.m.Store); err != nil {
-		return err
-	}
-	p.refreshed, p.confirm, p.failed = true, true, nil
-	return p.markFiles(ctx)
-}
-
-// handOver releases the pull request to the replica with that name. In place of this one it prefers the holder of the copy.
-func (p *pull) handOver(ctx context.Context, to string) error {
-	if to == p.m.Self.Name {
-		p.m.Mirror.Read(func(v *ledger.View) {
-			others := slices.DeleteFunc(v.Available(), func(name string) bool { return name == to })
-			if holder := slices.IndexFunc(others, func(name string) bool { return v.Replicas[name].Boot == p.state.Seal.Holder }); holder >= 0 {
-				to = others[holder]
-			} else if len(others) > 0 {
-				to = others[p.id.Number%len(others)]
+		p.removed = slices.DeleteFunc(p.removed, gone)
+		maps.DeleteFunc(p.labels, func(revision uint64, _ string) bool { return gone(revision) })
+		t.Inbox = slices.DeleteFunc(slices.Clone(v.Inbox[p.id]), func(e ledger.Entry) bool { return slices.Contains(p.removed, e.Revision) })
+		available := v.Available()
+		for _, name := range available {
+			if name != self.Name {
+				t.Available = append(t.Available, v.Replicas[name])
 			}
-		})
+		}
+		for _, r := range v.Replicas {
+			if r.Boot != self.Boot && r.Paths == self.Paths && !r.Stopping {
+				t.Holders = append(t.Holders, r.Boot)
+			}
+		}
+		t.Draining = p.m.Stopping() || v.Drained[self.Name] && len(available) > 0 && !slices.Contains(available, self.Name)
+	})
+	slices.Sort(t.Holders)
+	for i, e := range t.Inbox {
+		if e.Order == "" && e.Command == "" && p.labels[e.Revision] == "" {
+			loaded, err := p.retry(ctx, rules.Load{Entry: e})
+			if err != nil {
+				return t, err
+			}
+			p.labels[e.Revision] = cmp.Or(loaded.(rules.Loaded).Command.Label(), string(rules.Unreadable))
+		}
+		t.Inbox[i].Command = cmp.Or(e.Command, p.labels[e.Revision])
 	}
-	if err := ledger.Retry(ctx, func() error { return p.m.Store.Release(ctx, p.fence, to) }); err != nil {
-		return err
-	}
-	p.log.Info("handed over the pull request")
-	return errHandedOver
+	t.Activity, t.Intake = p.m.atlantis.activity(p.id), p.m.atlantis.intake()
+	return t, ctx.Err()
 }
 
-func (p *pull) forget(ctx context.Context) error {
-	p.stopSealing()
-	if err := p.m.Disk.Remove(p.id.Repo, p.id.Number); err != nil {
-		return err
+// holdSlot takes a token for a command of the agent's own if one is free, or returns it.
+func (p *pull) holdSlot(needed bool) {
+	if p.slot && !needed {
+		<-p.m.replans
+		p.slot = false
+	} else if needed && !p.slot {
+		select {
+		case p.m.replans <- struct{}{}:
+			p.slot = true
+			p.wake()
+		default:
+		}
 	}
-	if err := ledger.Retry(ctx, func() error { return p.m.Store.Forget(ctx, p.fence) }); err != nil {
-		return err
-	}
-	return errHandedOver
 }

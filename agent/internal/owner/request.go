@@ -3,34 +3,37 @@ package owner
 import (
 	"context"
 	"errors"
-	"math"
 	"sync/atomic"
 	"time"
 
-	"github.com/lockcluster/lockcluster/agent/internal/forge"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/rules"
 )
 
-// locateTimeout limits the wait for an owner that is ready.
+// locateTimeout limits the wait for an owner, and likewise for a request's turn.
 const locateTimeout = 20 * time.Second
 
 // ErrUnavailable means that the pull request has no owner that can serve a request now. Nothing was done.
 var ErrUnavailable = errors.New("no replica can serve this request now: try again")
+
+// ErrBusy means that a request's turn has not come in time. Nothing was done.
+var ErrBusy = errors.New("another command of this pull request is running: try again when it has ended")
 
 // RefusedError explains why an apply must not run.
 type RefusedError string
 
 func (e RefusedError) Error() string { return "apply was refused: " + string(e) }
 
-// request is an HTTP request that wants to start.
+// request is an HTTP request that waits for its turn.
 type request struct {
-	applies bool
-	answer  chan admission
+	rules.Requested
+	answer chan admission
+	gone   <-chan struct{}
 }
 
 type admission struct {
-	release func()
-	err     error
+	refusal string
+	called  func(rules.Answer)
 }
 
 // apiCalls counts the calls of /api/plan and /api/apply, which Atlantis's own counter omits.
@@ -86,48 +89,43 @@ func (m *Manager) Locate(ctx context.Context, id ledger.PullID) (ledger.Replica,
 func (m *Manager) Serve(ctx context.Context, id ledger.PullID, applies bool, serve func()) error {
 	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
-	r := request{applies: applies, answer: make(chan admission, 1)}
-	for sent := false; !sent; {
-		var requests chan request // nil until the pull request has started here
-		if p := m.find(id); p != nil {
+	r := request{rules.Requested{Applies: applies}, make(chan admission), ctx.Done()}
+	for sent := false; ; {
+		var requests chan request
+		if p := m.find(id); p != nil && !sent {
 			requests = p.requests
 		}
 		select {
 		case requests <- r:
 			sent = true
+		case a := <-r.answer:
+			defer a.called(rules.Handled)
+			if a.refusal != "" {
+				return RefusedError(a.refusal)
+			}
+			serve()
+			return nil
 		case <-time.After(busyPoll):
+			if !sent && m.Stopping() {
+				return ErrUnavailable
+			}
 		case <-ctx.Done():
+			if !sent && m.atlantis.activity(id) != rules.Ended {
+				return ErrBusy
+			}
 			return ErrUnavailable
 		}
 	}
-	admitted := <-r.answer
-	if admitted.err != nil {
-		return admitted.err
-	}
-	defer admitted.release()
-	serve()
-	return nil
 }
 
-// admit records an HTTP request as a running command. Without a user it is never repeated.
-func (p *pull) admit(ctx context.Context, r request) admission {
-	if _, _, leaving := p.look(); leaving || p.is(func() bool { return p.refusal != "" }) {
-		return admission{err: ErrUnavailable}
+func (p *pull) admit(refusal string) {
+	a := admission{refusal, func(rules.Answer) {}}
+	if refusal == "" {
+		a.called = p.m.atlantis.calling(p.id)
 	}
-	cmd := ledger.Command{Command: forge.Command{Name: "request"}}
-	if r.applies {
-		if why := p.objection(math.MaxUint64); why != "" {
-			return admission{err: RefusedError(why)}
-		}
-		cmd.Name = apply
+	select {
+	case p.request.answer <- a:
+	case <-p.request.gone:
+		a.called(rules.Handled)
 	}
-	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
-	defer cancel()
-	release, err := p.begin(ctx, cmd)
-	if err != nil {
-		release()
-		return admission{err: ErrUnavailable}
-	}
-	p.update(func() { p.unlocking = true })
-	return admission{release: release}
 }

@@ -48,9 +48,9 @@ func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) 
 	if err != nil {
 		return reject("invalid", http.StatusBadRequest, err)
 	}
-	cmd, isCommand := settings.Forges.ParseCommand(webhook.Forge, settings.Executable, event.Comment)
+	cmd := h.Manager.CommandOf(webhook.Forge, event)
 	relabels := event.Labels != nil && len(h.Manager.PriorityLabels) > 0
-	if event.Number == 0 || event.Action == forge.Other && !relabels || event.Action == forge.Commented && !isCommand {
+	if event.Number == 0 || event.Action == forge.Other && !relabels || cmd.Name == "" {
 		// Atlantis ignores it or replies with its help. It gets exactly what was parsed.
 		r.Header = settings.Forges.Header(webhook)
 		h.proxy(h.local).ServeHTTP(w, withBody(r, webhook.Body))
@@ -58,7 +58,7 @@ func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) 
 	}
 	entry := ledger.Entry{
 		Pull: ledger.PullID{Host: event.Host, Repo: event.Repo, Number: event.Number}, Delivery: event.DeliveryID,
-		Urgent: event.Action == forge.Commented && cmd.Name == "cancel",
+		Command: cmd.Label(), Urgent: cmd.Name == forge.Cancel,
 	}
 	if err := entry.Pull.Validate(); err != nil {
 		return reject("invalid", http.StatusBadRequest, err)

@@ -102,7 +102,11 @@ func (h *Handler) api(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	id := ledger.PullID{Host: h.hostOf(request.Type), Repo: request.Repository, Number: request.PR}
-	h.atOwner(w, r, id, applies, local)
+	h.atOwner(w, r, id, applies, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !applies || !h.refuseFrozen(w, r, &request) { // again: it may have waited for its turn
+			local.ServeHTTP(w, r)
+		}
+	}))
 }
 
 // apiRequest is the body of /api/plan and /api/apply.
@@ -189,7 +193,7 @@ func (h *Handler) atOwner(w http.ResponseWriter, r *http.Request, id ledger.Pull
 	default:
 		h.proxy(h.peerTarget(replica)).ServeHTTP(w, r)
 	}
-	if _, refused := errors.AsType[owner.RefusedError](err); refused {
+	if _, refused := errors.AsType[owner.RefusedError](err); refused || errors.Is(err, owner.ErrBusy) {
 		http.Error(w, err.Error(), http.StatusConflict)
 	} else if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

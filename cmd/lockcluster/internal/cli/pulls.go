@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -14,14 +15,15 @@ import (
 
 func (a *app) pullsCommand() *cobra.Command {
 	return group(&cobra.Command{Use: "pulls", Short: "List and direct the replicas' pull requests"},
-		a.pullsListCommand(), a.pullsMoveCommand(), a.pullsResumeCommand(), a.pullsPriorityCommand())
+		a.pullsListCommand(), a.pullsMoveCommand(), a.pullsInterruptCommand(), a.pullsResumeCommand(), a.pullsPriorityCommand())
 }
 
 func (a *app) pullsListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List pull requests with their owner and state",
-		Long: `list shows each open pull request that the agents have seen. The states:
+		Long: `list shows each open pull request that the agents have seen, the command that is
+running for it, and those that wait for their turn. The states:
 
   ready          idle; its plans can be applied
   busy           a command or a takeover is in progress
@@ -40,13 +42,22 @@ func (a *app) pullsListCommand() *cobra.Command {
 				say(w, "no pull request\n")
 				return
 			}
-			t := newTable(w, "PULL", "OWNER", "STATE", "COPIES", "REASON")
+			t := newTable(w, "PULL", "OWNER", "STATE", "COPIES", "RUNNING", "WAITING", "REASON")
 			for _, p := range pulls {
-				t.row(fmt.Sprintf("%s#%d", p.Repo, p.Pull), p.Owner, p.State, strconv.Itoa(p.PlanCopies), p.Reason)
+				t.row(fmt.Sprintf("%s#%d", p.Repo, p.Pull), p.Owner, p.State, strconv.Itoa(p.PlanCopies), commandList(p.Running), commandList(p.Waiting), p.Reason)
 			}
 			t.flush()
 		})
 	})
+}
+
+// commandList returns the first commands as one cell of a table.
+func commandList(names []string) string {
+	const shown = 3
+	if len(names) > shown {
+		return fmt.Sprintf("%s,+%d", strings.Join(names[:shown], ","), len(names)-shown)
+	}
+	return strings.Join(names, ",")
 }
 
 // pullAnswer is the JSON of an order for a pull request; the names are a contract.
@@ -71,6 +82,26 @@ func (a *app) pullsMoveCommand() *cobra.Command {
 			return err
 		}
 		return a.printText(pullAnswer{words[0], owner}, "%s is owned by %s\n", visible(words[0]), visible(owner))
+	})
+}
+
+func (a *app) pullsInterruptCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "interrupt REPO#NUMBER",
+		Short: "Stop a hung plan and discard the pull request's plans",
+		Long: `interrupt cancels the remaining projects of the running plan, sends SIGINT to its
+processes once, and discards all plans of the pull request. It waits for the plan's
+end until --timeout; the waiting commands then run. It never interrupts an apply.
+
+Repeating it sends another SIGINT, on which Terraform can leave its state locked.`,
+		Example: "  lockcluster pulls interrupt acme/infra#14 --timeout 2m",
+		Args:    args(1, 1),
+	}
+	return a.adminCommand(cmd, func(ctx context.Context, admin agent.Admin, words []string) error {
+		if err := admin.Interrupt(ctx, words[0]); err != nil {
+			return err
+		}
+		return a.printText(pullAnswer{Pull: words[0]}, "interrupted the plan of %s and discarded its plans\n", visible(words[0]))
 	})
 }
 

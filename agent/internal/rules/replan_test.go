@@ -1,4 +1,4 @@
-package owner
+package rules
 
 import (
 	"slices"
@@ -40,12 +40,18 @@ func TestReplans(t *testing.T) {
 		"all planned": {
 			commands{full, targeted},
 			[]compat.ProjectStatus{project("a", "", compat.Planned), project("b", "", compat.PlannedNoChanges)},
-			commands{full, targeted},
+			commands{commented(t, "u1", "plan -d a -w default -- -var=v"), targeted},
 		},
+		"equal arguments": {
+			commands{full, commented(t, "u2", "plan -d b -- -var=v")},
+			[]compat.ProjectStatus{project("a", "", compat.Planned), project("b", "", compat.Planned)},
+			commands{full, commented(t, "u2", "plan -d b -- -var=v")},
+		},
+		"a command of an earlier commit": {commands{full, targeted}, []compat.ProjectStatus{project("b", "", compat.Planned)}, commands{targeted}},
 		"the newest command for each unapplied project": {
 			commands{full, targeted},
 			[]compat.ProjectStatus{project("a", "", compat.Applied), project("b", "", compat.ApplyErrored), project("c", "named", compat.Planned)},
-			commands{commented(t, "u2", "plan -d b -w default -- -target=x"), commented(t, "u1", "plan -p named -- -var=v")},
+			commands{commented(t, "u1", "plan -p named -- -var=v"), targeted},
 		},
 		"discarded and failed": {
 			commands{full},
@@ -73,6 +79,8 @@ func TestReplaces(t *testing.T) {
 		{"plan", "plan -d a", true},
 		{"unlock", "plan", true},
 		{"plan -d a", "plan -d a -- -destroy", true},
+		{"plan -d a", "plan -d a -w default", true},
+		{"plan -d .", "plan", false},
 		{"plan -d a", "plan", false},
 		{"plan -d a", "plan -d b", false},
 		{"plan -d a", "plan -d a -w other", false},

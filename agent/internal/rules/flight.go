@@ -1,0 +1,148 @@
+package rules
+
+import (
+	"slices"
+	"time"
+
+	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/agent/internal/forge"
+	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+)
+
+// Names of jobs that no webhook has asked for.
+const (
+	nameRequest = "request" // an API plan or a "Discard"
+	nameNotice  = "notice"  // an apply that carries a refusal
+	nameStray   = "unknown" // whatever writes after the end of all commands
+)
+
+// stage is how far a job has come.
+type stage int
+
+const (
+	owesResult stage = iota
+	owesPolicy       // its plans are stored, and a policy check may follow
+	finishing        // no write is expected; hooks and forge calls may follow
+	handled          // Atlantis answered without starting a command
+)
+
+// job is a command that Atlantis was given.
+type job struct {
+	ledger.Command
+	stage stage
+}
+
+func (j job) owes() bool { return j.stage == owesResult || j.stage == owesPolicy }
+
+// flight is what has happened since the pull request was last proven idle. It has one job, except after a cancel, a
+// close or the fallback.
+type flight struct {
+	jobs     []job
+	blocked  []lockcluster.Key // refused to the running plan
+	reads    int               // that were failed with the refusal
+	doubted  bool              // see [Doubted]
+	discard  string            // why the plans must be discarded at the end
+	signalIn window            // of an interrupt
+}
+
+type window struct{ from, to time.Time }
+
+func named(name string) ledger.Command { return ledger.Command{Command: forge.Command{Name: name}} }
+
+func is(names ...string) func(ledger.Command) bool {
+	return func(c ledger.Command) bool { return slices.Contains(names, c.Name) }
+}
+
+func isPlan(c ledger.Command) bool { return c.Name == forge.Plan }
+
+func isAutoplan(c ledger.Command) bool { return c.Pushed && c.Why == "" }
+
+func isOwn(c ledger.Command) bool { return c.Why != "" }
+
+func isRequest(c ledger.Command) bool {
+	return c.Name == nameRequest || c.Name == forge.Apply && c.Received == 0
+}
+
+// writes reports whether a command can store a status.
+func writes(c ledger.Command) bool {
+	return !is(forge.Cancel, forge.Version, forge.Unlock, ledger.NameClose)(c)
+}
+
+// changesPlans reports whether a command can change a plan, its status or its lock.
+func changesPlans(c ledger.Command) bool { return !is(forge.Cancel, forge.Version)(c) }
+
+func (f *flight) has(match func(ledger.Command) bool) bool {
+	return slices.ContainsFunc(f.jobs, func(j job) bool { return match(j.Command) })
+}
+
+func (f *flight) owes(match func(ledger.Command) bool) bool {
+	return slices.ContainsFunc(f.jobs, func(j job) bool { return j.owes() && match(j.Command) })
+}
+
+// finish expects no more of the matching jobs, so a successor does not repeat them.
+func (f *flight) finish(match func(ledger.Command) bool) {
+	for i, j := range f.jobs {
+		if j.owes() && match(j.Command) {
+			f.jobs[i].stage = finishing
+		}
+	}
+}
+
+// writer returns the job that a write belongs to, or nil unless there is exactly one candidate.
+func (f *flight) writer() (only *job) {
+	for i, j := range f.jobs {
+		if j.owes() && writes(j.Command) {
+			if only != nil {
+				return nil
+			}
+			only = &f.jobs[i]
+		}
+	}
+	return only
+}
+
+// record returns the stored form of the jobs.
+func (f *flight) record() (running []ledger.Command, rest []string) {
+	for _, j := range f.jobs {
+		if j.stage == owesResult && !is(ledger.NameClose, nameNotice)(j.Command) {
+			running = append(running, j.Command)
+		} else if j.stage != handled {
+			rest = append(rest, j.Label())
+		}
+	}
+	return running, rest
+}
+
+// begin adds a job. All jobs of a flight share one generation.
+func (p *Pull) begin(cmd ledger.Command) {
+	p.stopCopy()
+	p.endRefusal()
+	if cmd.Name != nameNotice && !p.flight.has(func(c ledger.Command) bool { return c.Name != nameNotice }) {
+		p.touch()
+	}
+	if is(forge.Cancel, ledger.NameClose)(cmd) { // jobsMax does not hold these back
+		p.flight.jobs = slices.DeleteFunc(p.flight.jobs, func(j job) bool { return j.Name == cmd.Name })
+	}
+	p.Phase, p.flight.jobs = Running, append(p.flight.jobs, job{Command: cmd})
+}
+
+// free reports whether the result of a new command could be attributed to it.
+func (p *Pull) free() bool { return p.Phase == Idle || p.fallback() && !p.flight.owes(changesPlans) }
+
+// jobsMax bounds a flight whose end cannot be proven.
+const jobsMax = 100
+
+// fallback reports whether the next command may start although the end of the flight is not proven.
+func (p *Pull) fallback() bool {
+	return p.view.Activity == Silent && p.flight.discard == "" && len(p.flight.jobs) < jobsMax
+}
+
+// cancelled reports whether a plan may start beside a plan whose cancel has ended.
+func (p *Pull) cancelled() bool {
+	f := &p.flight
+	if p.view.Activity != Working || !f.owes(isPlan) || f.discard != "" || len(f.jobs) >= jobsMax {
+		return false
+	}
+	last := f.jobs[len(f.jobs)-1]
+	return last.Name == forge.Cancel && last.stage != handled
+}

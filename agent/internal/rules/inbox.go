@@ -1,0 +1,191 @@
+package rules
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/lockcluster/lockcluster/agent/internal/forge"
+	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+)
+
+// loadNext picks the first webhook that can be dropped or delivered. Only a cancel overtakes.
+func (p *Pull) loadNext() {
+	for i, e := range p.view.Inbox {
+		if p.droppedBy(e) != "" || (i == 0 || e.Command == forge.Cancel) && p.due(e.Command) {
+			p.do(Load{e})
+			return
+		}
+	}
+}
+
+// droppedBy returns the later command that makes a waiting one obsolete, or "".
+func (p *Pull) droppedBy(e ledger.Entry) string {
+	if e.Command == forge.Cancel || e.Command == ledger.NameClose || e.Command == ledger.NameLabels {
+		return ""
+	}
+	push := e.Command == ledger.NameAutoplan
+	for _, later := range p.view.Inbox {
+		switch {
+		case later.Revision <= e.Revision || later.Command == ledger.NameLabels:
+		case later.Command == forge.Cancel, later.Command == ledger.NameClose, later.Command == ledger.NameAutoplan && push:
+			return later.Command
+		default:
+			push = false
+		}
+	}
+	return ""
+}
+
+// due reports whether Atlantis may be given a command now.
+func (p *Pull) due(label string) bool {
+	switch {
+	case label == ledger.NameLabels:
+		return true
+	case p.view.Intake == Unresponsive || p.view.Activity == Starting:
+		return false
+	case label == forge.Cancel:
+		return p.Phase == Running || !p.leaving()
+	case p.leaving():
+		return false
+	case label == ledger.NameClose:
+		return !p.flight.has(ledger.Command.ChangesState) || p.view.Activity == Silent && !p.flight.owes(ledger.Command.ChangesState)
+	}
+	plans := label == forge.Plan || label == ledger.NameAutoplan
+	return p.view.Intake == Accepting && (p.Phase == Idle || p.fallback() || plans && p.cancelled())
+}
+
+func (l Loaded) apply(p *Pull) {
+	if !l.Template.IsZero() {
+		p.State.Template = l.Template
+	}
+	if l.Priority != nil {
+		p.setPriority(&p.State.LabelPriority, *l.Priority)
+	}
+	if outcome := p.judge(l); outcome != "" {
+		p.account(l.Entry, outcome)
+		return
+	}
+	switch {
+	case l.Command.Name == ledger.NameClose:
+		p.close(l.Entry)
+	case l.Command.Name == forge.Cancel:
+		p.State.CancelledAt = l.Entry.Revision
+	case p.Phase == Idle || isPlan(l.Command): // it may have been reopened, and no clean-up must follow
+		p.State.Closed = false
+	}
+	p.begin(l.Command)
+	// A command that changes state leaves the inbox first, so it never runs twice. Any other leaves it afterwards.
+	if l.Command.ChangesState() {
+		p.save(l.Entry)
+	} else {
+		p.save()
+	}
+	p.do(Send{&l.Entry, l.Webhook, l.Command})
+}
+
+// judge returns the outcome of a webhook that Atlantis must not get, and queues its notice. Otherwise it returns "".
+func (p *Pull) judge(l Loaded) Outcome {
+	cmd := l.Command
+	notRun := func(why string) {
+		p.notify("", fmt.Sprintf("the %s requested by %s was not run, because %s", cmd.Name, cmd.User, why))
+	}
+	by, objection := p.droppedBy(l.Entry), cmp.Or(l.Frozen, p.objection(l.Entry.Revision))
+	switch {
+	case cmd.Name == "":
+		p.notify("", "a webhook was not delivered, because its stored copy cannot be read. Repeat your last command")
+		return Unreadable
+	case cmd.Name == ledger.NameLabels:
+		return Delivered
+	case by == forge.Cancel:
+		notRun("it was cancelled before it started")
+		return Dropped
+	case by != "":
+		if !cmd.Pushed {
+			notRun("the pull request was closed before it started")
+		}
+		return Dropped
+	case p.now.Sub(l.Entry.Received) > ledger.EntryAgeMax && !is(forge.Plan, ledger.NameClose)(cmd):
+		notRun(fmt.Sprintf("it could not start within %s. Repeat it", ledger.EntryAgeMax))
+		return Expired
+	case cmd.ChangesState() && objection != "":
+		p.notify(cmd.User, cmd.Name+" was refused: "+objection)
+		return Refused
+	case isPlan(cmd) && p.flight.owes(ledger.Command.ChangesState):
+		notRun("an apply may still be running. Repeat it when that has ended")
+		return Refused
+	}
+	return ""
+}
+
+// objection returns why a command that changes state and was requested at that log index must not run, or "".
+func (p *Pull) objection(requested uint64) string {
+	switch s := &p.State; {
+	case s.ApplyUnknown:
+		return textApplyUnknown + ". " + p.planAgain()
+	case len(s.Todo) > 0:
+		return "the pull request is being planned again. Review the new plan, then apply it"
+	case p.flight.owes(changesPlans):
+		return "an earlier command may still be running. Repeat it when that has ended"
+	case s.NeedsPlan != "":
+		return s.NeedsPlan + ". " + p.planAgain()
+	case requested < s.CancelledAt:
+		return "it was cancelled before it started"
+	case requested > s.PlannedAt:
+		return ""
+	case s.FailedAt == s.PlannedAt:
+		return "the command that it waited for failed or left no result. Check that command's output, then comment again"
+	}
+	return "it was requested before the current plan was made. Review that plan, then apply it"
+}
+
+func (p *Pull) close(e ledger.Entry) {
+	p.abandon()
+	if p.State.ApplyUnknown {
+		p.notify("", textApplyUnknown)
+	}
+	p.State.Closed, p.State.InterruptedAt, p.State.ApplyUnknown = true, e.Revision, false
+}
+
+func (a Answered) apply(p *Pull) {
+	j := &p.flight.jobs[len(p.flight.jobs)-1]
+	if a.Answer == Handled {
+		j.stage = handled
+	}
+	switch {
+	case a.Entry != nil && a.Answer != NoAnswer:
+		if j.Name == ledger.NameClose { // Atlantis does not repeat a clean-up that fails
+			p.do(CleanUp{})
+		}
+		p.account(*a.Entry, Delivered)
+	case a.Entry != nil && j.ChangesState():
+		p.notify("", "it is not known whether Atlantis received the "+j.Name+" requested by "+j.User+". It is not repeated")
+		p.account(*a.Entry, Unknown)
+	}
+}
+
+func (p *Pull) account(e ledger.Entry, outcome Outcome) {
+	p.save(e)
+	p.do(Account{e, outcome})
+}
+
+// inInbox reports whether a command will be delivered from its webhook.
+func (p *Pull) inInbox(cmd ledger.Command) bool {
+	return slices.ContainsFunc(p.view.Inbox, func(e ledger.Entry) bool { return e.Revision == cmd.Received })
+}
+
+// apply records an HTTP request as a running command. Without a user it is never repeated.
+func (r Requested) apply(p *Pull) {
+	cmd := named(nameRequest)
+	if r.Applies {
+		if why := p.objection(math.MaxUint64); why != "" { // it makes its own plan
+			p.do(Admit{why})
+			return
+		}
+		cmd.Name = forge.Apply
+	}
+	p.begin(cmd)
+	p.save()
+	p.do(Admit{})
+}

@@ -1,0 +1,140 @@
+package rules
+
+import (
+	"slices"
+	"time"
+
+	"github.com/lockcluster/lockcluster/agent/internal/forge"
+	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/compat"
+)
+
+// selected returns the projects that a command covers.
+func selected(cmd ledger.Command, projects []compat.ProjectStatus) []compat.ProjectStatus {
+	return slices.DeleteFunc(slices.Clone(projects), func(p compat.ProjectStatus) bool { return !selects(cmd, p) })
+}
+
+func selects(cmd ledger.Command, p compat.ProjectStatus) bool {
+	return cmd.Selects(p.RepoRelDir, p.Workspace, p.ProjectName)
+}
+
+func anyIs(projects []compat.ProjectStatus, states ...compat.ProjectPlanStatus) bool {
+	return slices.ContainsFunc(projects, func(p compat.ProjectStatus) bool { return slices.Contains(states, p.Status) })
+}
+
+func (s Stored) apply(p *Pull) {
+	f := &p.flight
+	if !f.has(writes) {
+		p.begin(named(nameStray))
+	}
+	switch writer := f.writer(); {
+	case f.discard != "" || f.has(isRequest):
+	case f.has(is(nameStray)):
+		f.discard = textWriteFailed
+	case writer != nil:
+		p.attribute(writer, s)
+	case f.owes(isPlan): // nothing says which arguments made these plans, so no command may be repeated
+		if len(p.State.Queue.Waits) > 0 {
+			p.notify("", "this pull request has left the queue, because two of its commands overlapped. "+p.planAgain())
+		}
+		p.abandon()
+		p.State.PlannedAt, p.State.NeedsPlan = max(p.State.PlannedAt, s.Index), ""
+	}
+	lost := slices.ContainsFunc(s.Projects, ledger.HasPlan) || f.has(isAutoplan) && len(s.Projects) > 0
+	if s.Discarded && lost && p.State.NeedsPlan != textWriteFailed {
+		p.reportDiscarded(textWriteFailed)
+	}
+	p.save()
+}
+
+// attribute records a job's result.
+func (p *Pull) attribute(j *job, s Stored) {
+	projects := selected(j.Command, s.Projects)
+	switch {
+	case j.Targeted() && len(projects) == 0: // a typo, after which Atlantis writes the status back
+		p.fail(s.Index)
+	case isPlan(j.Command) && j.stage == owesResult:
+		p.State.PlannedAt = max(p.State.PlannedAt, s.Index)
+		p.reviewWaits(j.Command, s)
+		p.recordPlan(j.Command, projects)
+	case anyIs(projects, compat.ApplyErrored, compat.PolicyCheckErrored):
+		p.fail(s.Index)
+	}
+	j.stage = finishing
+	if isPlan(j.Command) && p.PolicyChecks && anyIs(projects, compat.Planned, compat.PlannedNoChanges) {
+		j.stage = owesPolicy
+	}
+}
+
+// fail refuses the applies that were requested up to that log index.
+func (p *Pull) fail(index uint64) {
+	p.State.PlannedAt, p.State.FailedAt = max(p.State.PlannedAt, index), index
+}
+
+func (Doubted) apply(p *Pull) { p.flight.doubted = p.Phase == Running }
+
+func (Unlocked) apply(p *Pull) {
+	p.abandon()
+	p.save()
+}
+
+// reportDiscarded refuses applies until the next plan. After an autoplan whose write failed, Atlantis passes the apply
+// check with "0/0 projects". A notice in a user's name fails that check again.
+func (p *Pull) reportDiscarded(why string) {
+	p.State.NeedsPlan = why
+	i := slices.IndexFunc(p.flight.jobs, func(j job) bool { return isAutoplan(j.Command) })
+	if i >= 0 && why == textWriteFailed {
+		p.notify(p.flight.jobs[i].User, why+". "+textFalseCheck+". "+p.planAgain())
+	} else {
+		p.notify("", why+". "+p.planAgain())
+	}
+}
+
+// apply completes what needed a current status. Unless a command may be running, it then marks the files.
+func (s Status) apply(p *Pull) {
+	p.endWaits(s)
+	if p.Phase != Running {
+		p.land(s)
+		p.passOn(s)
+		if len(p.effects) > 0 { // s is outdated
+			p.Phase = Settling
+		} else {
+			p.rest(s)
+		}
+	}
+	p.save()
+}
+
+// land ends the flight, which the census has proven to be over.
+func (p *Pull) land(s Status) {
+	f := &p.flight
+	p.endRefusal()
+	if f.has(isRequest) || slices.ContainsFunc(f.jobs, func(j job) bool {
+		return is(forge.Plan, forge.Apply)(j.Command) && (j.stage == owesResult || j.stage == handled)
+	}) {
+		p.fail(s.Index)
+	}
+	// Without its write, a new plan would pass for the one that was checked, and an applied one would stay applicable.
+	unrecorded := f.owes(isPlan) || f.owes(ledger.Command.ChangesState) && slices.ContainsFunc(s.Projects, ledger.HasPlan)
+	if f.doubted && unrecorded && f.discard == "" {
+		f.discard = textWriteFailed
+	}
+	if f.discard != "" && !p.State.Closed {
+		if f.discard != textWriteFailed || p.State.NeedsPlan != textWriteFailed || f.jobs[0].stage == owesResult { // else it is reported
+			p.reportDiscarded(f.discard)
+		}
+		p.do(Discard{})
+	}
+	*f = flight{}
+}
+
+func (p *Pull) rest(s Status) {
+	if p.Phase == Settling {
+		p.Phase = Idle
+	}
+	p.State.Ownership, p.emptyAt = p.Fence.Revision, time.Time{}
+	if s.Stored == nil && len(s.Locks)+len(p.State.Queue.Waits) == 0 && !p.State.ApplyUnknown {
+		p.emptyAt = p.now
+	}
+	p.markFiles(s)
+}

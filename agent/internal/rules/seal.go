@@ -1,0 +1,99 @@
+package rules
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+)
+
+// copyPause follows when no replica has taken a copy.
+const copyPause = 30 * time.Second
+
+// copier keeps a copy of a pull request's plans on another replica.
+type copier struct {
+	mark      string // of the files, if they hold a plan
+	to        string // the process that a copy is being made for
+	confirmed string // the process that has confirmed a copy since the handover began
+	failed    []string
+	retryAt   time.Time // until then the failed processes are not offered a copy
+}
+
+// MarkOf identifies the files that belong to a state. Any command changes the generation. The status revision and
+// the lock tokens reveal a command that went on after it was taken for finished. It is a stored format.
+func MarkOf(state *ledger.State, status ledger.Status) string {
+	sum := sha256.New()
+	_, _ = fmt.Fprintln(sum, state.Generation, status.Revision)
+	for i := range status.Locks {
+		_, _ = fmt.Fprintln(sum, status.Locks[i].Token)
+	}
+	return fmt.Sprintf("%x", sum.Sum(nil)[:16])
+}
+
+// markFiles records which state the files belong to, and offers them for a copy if they hold a plan.
+func (p *Pull) markFiles(s Status) {
+	mark := MarkOf(&p.State, s.Status)
+	p.do(Mark{mark})
+	if !slices.ContainsFunc(s.Projects, ledger.HasPlan) {
+		mark = ""
+	}
+	if mark != p.copier.mark {
+		p.stopCopy()
+		p.copier = copier{mark: mark}
+	}
+}
+
+func (p *Pull) stopCopy() {
+	if p.copier.to != "" {
+		p.copier.to = ""
+		p.do(StopCopy{})
+	}
+}
+
+// missingCopy returns the copy to make now. It has no holder if none is needed or possible.
+func (p *Pull) missingCopy() ledger.Seal {
+	c, old := &p.copier, p.State.Seal
+	candidates := slices.DeleteFunc(slices.Clone(p.view.Holders), func(boot string) bool { return slices.Contains(c.failed, boot) })
+	if c.mark == "" || len(candidates) == 0 {
+		return ledger.Seal{}
+	}
+	seal := ledger.Seal{Mark: c.mark, Holder: candidates[p.Fence.Pull.Number%len(candidates)]}
+	if old.Mark == c.mark {
+		seal.Digest = old.Digest
+	}
+	if slices.Contains(candidates, old.Holder) {
+		seal.Holder = old.Holder
+	}
+	// A dead process stays registered for its grace period, so a handover needs a new confirmation.
+	if seal == old && (p.Phase != Leaving || c.confirmed == old.Holder) {
+		return ledger.Seal{}
+	}
+	return seal
+}
+
+func (p *Pull) copyFiles() {
+	if p.Phase != Idle && p.Phase != Leaving || p.copier.to != "" {
+		return
+	}
+	if p.Phase == Idle && p.now.After(p.copier.retryAt) {
+		p.copier.failed = nil
+	}
+	if seal := p.missingCopy(); seal.Holder != "" {
+		p.copier.to = seal.Holder
+		p.do(Copy{seal})
+	}
+}
+
+// apply stores the seal. A failed copy is no error: the pull request goes on without one.
+func (e Copied) apply(p *Pull) {
+	switch c := &p.copier; {
+	case e.Seal.Holder != c.to || e.Seal.Mark != c.mark: // it was stopped
+	case e.Seal.Digest == "":
+		c.to, c.failed, c.retryAt = "", append(c.failed, c.to), p.now.Add(copyPause)
+	default:
+		c.to, c.confirmed, p.State.Seal = "", c.to, e.Seal
+		p.save()
+	}
+}
