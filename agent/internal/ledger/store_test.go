@@ -61,3 +61,10 @@ func TestStatesReportsUnreadableRecords(t *testing.T) {
 		t.Errorf("states %+v, unreadable %v", states, unreadable)
 	}
 }
+
+func viewOf(t *testing.T, s *Store) *View {
+	t.Helper()
+	v, err := s.View(t.Context())
+	must(t, err)
+	return v
+}
