@@ -159,6 +159,9 @@ func (t walTail) damaged(b []byte, size int) bool {
 		return true // it has been cut off, because it has its full size before it is used
 	}
 	from := t.entriesTo(b)
+	if from > good && from+walFrame < end && isCommit(b[from:]) {
+		return true // a later write has begun, so this one was completed
+	}
 	if t.commitsFollow(b, from) {
 		return true
 	}

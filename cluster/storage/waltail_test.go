@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"testing"
@@ -101,15 +100,18 @@ func TestDamageInTheLogsTailIsFound(t *testing.T) {
 	if at, damaged := damagedFrom(whole, len(whole)); damaged || at < end {
 		t.Fatalf("an undamaged segment of %d bytes is taken for damaged from %d, %v", end, at, damaged)
 	}
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	rnd := rand.New(rand.NewPCG(seed, 0))
+	rnd := testutil.Rand(t)
+	commit := readTail(whole, 1).good - walFrame
 	for n := range end + 2000 {
 		b := bytes.Clone(whole[:end+4096])
 		at, bit := n, rnd.IntN(8)
 		if n >= end {
 			at = rnd.IntN(end) // more than one bit
-			b[rnd.IntN(end-walFrame)] ^= 0x5a
+			other := rnd.IntN(end - walFrame)
+			b[other] ^= 0x5a
+			if at >= commit && inFraming(whole, other) {
+				continue // can look like a crash, see DESIGN.md
+			}
 		}
 		b[at] ^= 1 << bit
 		if bytes.Equal(b, whole[:len(b)]) {
@@ -131,6 +133,30 @@ func TestDamageInTheLogsTailIsFound(t *testing.T) {
 	}
 	if err := recoverTail(dir); !errors.Is(err, errDamaged) {
 		t.Errorf("a shortened segment: %v", err)
+	}
+}
+
+// inFraming reports whether a byte of a segment of small entries may be outside their data, which repeats one byte.
+func inFraming(whole []byte, at int) bool {
+	return whole[at] == 0 || at < 4 || bytes.Count(whole[at-4:at], whole[at:at+1]) < 4
+}
+
+// A write was completed if anything follows its commit, even if the next write is damaged or torn.
+func TestDamageBeforeAnInvalidLastWriteIsFound(t *testing.T) {
+	_, path := aTail(t, 3)
+	whole := mustRead(t, path)
+	commit := readTail(whole, 1).good - walFrame
+	lastWrite := readTail(whole[:commit], 1).good
+	for name, change := range map[string]func(b []byte){
+		"damaged": func(b []byte) { b[commit+3] ^= 8 },
+		"torn":    func(b []byte) { clear(b[lastWrite+100:]) },
+	} {
+		b := bytes.Clone(whole[:commit+4096])
+		b[lastWrite-100] ^= 0x5a
+		change(b)
+		if _, damaged := damagedFrom(b, 0); !damaged {
+			t.Errorf("damage before a %s write was not found", name)
+		}
 	}
 }
 
@@ -175,9 +201,7 @@ func TestCrashInTheLogsTailIsNoDamage(t *testing.T) {
 	after := mustRead(t, path)
 	to := len(bytes.TrimRight(after, "\x00"))
 
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	rnd := rand.New(rand.NewPCG(seed, 0))
+	rnd := testutil.Rand(t)
 	for n := range 3000 {
 		b := bytes.Clone(before[:to+4096])
 		what := fmt.Sprintf("run %d", n)
@@ -294,9 +318,7 @@ func TestSegmentThatNeverHadItsFullSize(t *testing.T) {
 // a write that a crash has cut short.
 func TestValuesThatLookLikeCommits(t *testing.T) {
 	testutil.Long(t)
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	rnd := rand.New(rand.NewPCG(seed, 0))
+	rnd := testutil.Rand(t)
 	dir, path := aTail(t, 20)
 	segmentOfOthers := bytes.TrimRight(mustRead(t, path), "\x00")
 	for n := range 16 {
