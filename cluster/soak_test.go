@@ -145,7 +145,8 @@ func (s *soak) nemesis() {
 			}
 		case 4:
 			s.count("nemesis lost answers")
-			s.c.Network.LoseReplies(func(clustertest.Call) bool { return rand.IntN(3) == 0 })
+			chance := &lockedRand{rnd: rand.New(rand.NewPCG(s.rnd.Uint64(), 0))}
+			s.c.Network.LoseReplies(func(clustertest.Call) bool { return chance.IntN(3) == 0 })
 			time.Sleep(pause)
 			s.c.Network.LoseReplies(nil)
 		}

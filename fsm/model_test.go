@@ -27,8 +27,11 @@ func TestRulesEqualModel(t *testing.T) {
 	for i := range numbers {
 		numbers[i] = i
 	}
-	for range 10 { // rapid tries a hundred logs each time
-		rapid.Check(t, func(rt *rapid.T) { checkLog(rt, numbers) })
+	for round := range 10 { // rapid tries a hundred logs each time
+		t.Run(fmt.Sprint(round), func(t *testing.T) {
+			testutil.SeedRapid(t)
+			rapid.Check(t, func(rt *rapid.T) { checkLog(rt, numbers) })
+		})
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 func gradual(percentage uint32, canary ...lockcluster.CanaryRule) *lockcluster.Migration {
@@ -28,6 +29,7 @@ func drawKey(t *rapid.T) lockcluster.Key {
 // A key that goes to the enhanced system at one percentage goes there at every
 // higher one; at 0 no key does, at 100 every key.
 func TestRouteMonotone(t *testing.T) {
+	testutil.SeedRapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		key := drawKey(t)
 		before := lockcluster.SystemLegacy

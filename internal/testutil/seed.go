@@ -1,7 +1,9 @@
 package testutil
 
 import (
+	"flag"
 	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -13,12 +15,16 @@ import (
 // SeedEnv is the environment variable that fixes the seed of random tests.
 const SeedEnv = "LOCKCLUSTER_SEED"
 
-// Seed returns the seed for a random test: a fresh one, or the one in
-// LOCKCLUSTER_SEED. It is logged with the command that repeats the run, and
-// again when the test fails.
+// Seed returns the seed for a random test: the one in LOCKCLUSTER_SEED, else in
+// the quick tier a fixed one for the test's name, else a fresh one. It is logged
+// with the command that repeats the run, and again when the test fails.
 func Seed(tb testing.TB) int64 {
 	tb.Helper()
-	seed, err := seedFrom(os.Getenv(SeedEnv))
+	fixed := os.Getenv(SeedEnv)
+	if fixed == "" && quickTier() {
+		fixed = fmt.Sprint(crc32.ChecksumIEEE([]byte(tb.Name())))
+	}
+	seed, err := seedFrom(fixed)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -35,6 +41,15 @@ func Seed(tb testing.TB) int64 {
 func Rand(tb testing.TB) *rand.Rand {
 	tb.Helper()
 	return rand.New(rand.NewPCG(uint64(Seed(tb)), 0))
+}
+
+// SeedRapid makes package rapid start from [Seed], unless -rapid.seed is given. The test must not be parallel.
+func SeedRapid(tb testing.TB) {
+	tb.Helper()
+	if seed := flag.Lookup("rapid.seed").Value; seed.String() == "0" {
+		_ = seed.Set(fmt.Sprint(uint64(Seed(tb)))) // any uint64 is valid
+		tb.Cleanup(func() { _ = seed.Set("0") })
+	}
 }
 
 // seedFrom reads the environment's value; without one it draws a seed.

@@ -110,6 +110,14 @@ func TestSeedFromEnvironment(t *testing.T) {
 	}
 }
 
+// Only the quick tier repeats a test's seed.
+func TestSeedOfTier(t *testing.T) {
+	t.Setenv(SeedEnv, "")
+	if a, b := Seed(t), Seed(t); (a == b) != quickTier() {
+		t.Errorf("seeds %d and %d; quick tier: %t", a, b, quickTier())
+	}
+}
+
 // The repeat command names the test, sub-tests included, and its package.
 func TestRepeatCommand(t *testing.T) {
 	got := repeatCommand("TestX/sub", 7)

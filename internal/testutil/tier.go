@@ -10,3 +10,5 @@ func Long(t testing.TB) {
 		t.Skip("long test: make test-all runs it")
 	}
 }
+
+func quickTier() bool { return testing.Short() }

@@ -5,10 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"os/exec"
 	"reflect"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -21,6 +19,7 @@ import (
 	"github.com/runatlantis/atlantis/server/events/models"
 
 	"github.com/lockcluster/lockcluster/compat/atlantis"
+	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // Database answers every sequence of calls as Atlantis's own BoltDB backend
@@ -37,14 +36,7 @@ func TestDatabaseEqualsBoltDB(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stock.Close()
-	seed := time.Now().UnixNano()
-	if s := os.Getenv("LOCKCLUSTER_SEED"); s != "" {
-		if seed, err = strconv.ParseInt(s, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("seed %d; repeat with LOCKCLUSTER_SEED=%d go test -run TestDatabaseEqualsBoltDB ./compat/atlantis/wire", seed, seed)
-	rnd := rand.New(rand.NewPCG(uint64(seed), 1))
+	rnd := rand.New(rand.NewPCG(uint64(testutil.Seed(t)), 1))
 	for i := range 3000 {
 		name, call := randomCall(rnd)
 		want, got := describe(call(stock)), describe(call(ours))

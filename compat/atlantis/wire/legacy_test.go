@@ -4,10 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -166,16 +164,7 @@ func (s legacyStep) stock(t *testing.T, stock db.Database) {
 
 func legacyRandom(t *testing.T) *rand.Rand {
 	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("LOCKCLUSTER_SEED"); s != "" {
-		n, err := strconv.ParseUint(s, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		seed = n
-	}
-	t.Logf("seed %d; repeat with LOCKCLUSTER_SEED=%d go test -run %s ./compat/atlantis/wire", seed, seed, t.Name())
-	return rand.New(rand.NewPCG(seed, 2))
+	return rand.New(rand.NewPCG(uint64(testutil.Seed(t)), 2))
 }
 
 // A file that lockcluster's backend made, and writes in turns with Atlantis's

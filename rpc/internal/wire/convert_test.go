@@ -163,6 +163,7 @@ func normal(v reflect.Value) any {
 // Every request means the same on the server as it did to the client's caller,
 // through the bytes on the wire.
 func TestRequestsBothWays(t *testing.T) {
+	testutil.SeedRapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		req := genRequest(t)
 		id := lockcluster.RequestID{ClientID: "c", Sequence: 3, AckedBelow: 2}
@@ -242,6 +243,7 @@ func TestResultsBothWays(t *testing.T) {
 			TTL: genTTL.Draw(t, "ttl"), LeaseEpoch: 4, Revision: 5,
 		}
 	})
+	testutil.SeedRapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		lock := genLock.Draw(t, "lock")
 		res := lockcluster.Result{
