@@ -70,6 +70,12 @@ func (p *Pull) Close() *Pull {
 	return p.send(p.Forge.Close())
 }
 
+// Reopen reopens the pull request. On GitHub, Atlantis does not plan it by itself.
+func (p *Pull) Reopen() *Pull {
+	p.rig.t.Helper()
+	return p.send(p.Forge.Reopen())
+}
+
 func (p *Pull) send(event fakeforge.Event) *Pull {
 	p.rig.t.Helper()
 	p.rig.check(p.rig.Forge.Send(p.rig.t.Context(), p.rig.Forge.Webhook(), event).Err)
@@ -105,6 +111,15 @@ func (p *Pull) Expect(texts ...string) string {
 	}
 	p.rig.WaitIdle()
 	return reply
+}
+
+// SkipTo reads replies until one contains the text, and waits for [Rig.WaitIdle].
+func (p *Pull) SkipTo(text string) {
+	p.rig.t.Helper()
+	for found := false; !found; {
+		found = strings.Contains(p.Reply(), text)
+	}
+	p.rig.WaitIdle()
 }
 
 // ExpectMerged waits until the pull request is merged.

@@ -37,7 +37,10 @@ version) echo "Terraform v1.11.4" ;;
 workspace) echo default ;;
 init) ;;
 plan)
-  rig-step plan
+  trap 'rig-step interrupt; interrupted=1' INT
+  rig-step plan &
+  while kill -0 $! 2>/dev/null; do wait $! || :; done
+  [ -z "$interrupted" ] || { echo "Error: operation canceled"; exit 1; }
   version=$(sed -n '1s/^# //p' main.tf) add=$(cat ./*.tf | grep -c ^resource || :) destroy=0
   while [ $# -gt 0 ]; do
     case $1 in
@@ -83,6 +86,8 @@ const (
 	Plan   Step = "plan"   // the lock is taken; the plan file and the pull status are not yet written
 	Policy Step = "policy" // the plan is stored; the result of its policy check is not
 	Apply  Step = "apply"  // the change is made; the state and the pull status are not yet written
+	// Interrupt is a SIGINT to the stand-in's plan, which fails when its [Plan] step has ended.
+	Interrupt Step = "interrupt"
 )
 
 // Ran returns the changes for which a step has started, in order, each as [Pull.Change] names it.

@@ -36,10 +36,15 @@ func (p *Pull) json() object {
 	if p.closed {
 		state = "closed"
 	}
+	var labels []object
+	for _, name := range p.labels {
+		labels = append(labels, object{"name": name})
+	}
 	return object{
 		"number": p.Number, "state": state, "merged": p.merged, "mergeable_state": "clean", "html_url": p.url(), "user": user(Author),
-		"head": object{"ref": p.branch(), "sha": p.head, "repo": p.Repo.json()},
-		"base": object{"ref": baseBranch, "repo": p.Repo.json()},
+		"labels": labels,
+		"head":   object{"ref": p.branch(), "sha": p.head, "repo": p.Repo.json()},
+		"base":   object{"ref": baseBranch, "repo": p.Repo.json()},
 	}
 }
 
@@ -135,6 +140,11 @@ func (f *Forge) api(serve func(call) (any, error)) http.HandlerFunc {
 		}
 		if c.repo == nil || c.pull == nil && r.PathValue("number") != "" {
 			respond(w, http.StatusNotFound, object{"message": "Not Found"})
+			return
+		}
+		if c.pull != nil && c.pull.failRead && r.Method == http.MethodGet {
+			c.pull.failRead = false
+			respond(w, http.StatusBadGateway, object{"message": "Bad Gateway"})
 			return
 		}
 		response, err := serve(c)

@@ -40,6 +40,8 @@ func (p *Pull) mergeRequestEvent(action string) Event {
 	switch {
 	case action == "opened":
 		attributes["action"] = "open"
+	case action == "reopened":
+		attributes["action"] = "reopen"
 	case action == "synchronize":
 		attributes["action"], attributes["oldrev"] = "update", p.previous
 	case p.merged:

@@ -13,7 +13,9 @@ type Pull struct {
 	head, previous string   // commits
 	changed        []string // paths
 	comments       []Comment
+	labels         []string
 	closed, merged bool
+	failRead       bool
 }
 
 // Comment is a comment on a pull request.
@@ -90,6 +92,25 @@ func (p *Pull) Close() Event {
 	defer p.lock()()
 	p.closed = true
 	return p.event("closed")
+}
+
+// Reopen reopens a pull request that was closed without merging.
+func (p *Pull) Reopen() Event {
+	defer p.lock()()
+	p.closed = false
+	return p.event("reopened")
+}
+
+// Label adds a label, without an event. Only the GitHub fake shows it.
+func (p *Pull) Label(name string) {
+	defer p.lock()()
+	p.labels = append(p.labels, name)
+}
+
+// FailNextRead makes the API answer the next GET request for the pull request with 502.
+func (p *Pull) FailNextRead() {
+	defer p.lock()()
+	p.failRead = true
 }
 
 // Merge merges the pull request into the base branch. Its side wins a conflict.
