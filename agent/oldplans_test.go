@@ -27,12 +27,15 @@ const (
 )
 
 // expectNoApply fails the test if a project can be applied. A refused apply and a policy approval write statuses
-// that Atlantis takes for applicable, so it tries again after each.
+// that Atlantis takes for applicable, so it tries again after each. It waits for rest, because an apply behind a
+// failed command is refused whatever the status is.
 func (f *fleet) expectNoApply(p *atlantistest.Pull, project string) {
 	f.t.Helper()
 	before, apply := f.Ran(atlantistest.Apply), "atlantis apply -d "+project
+	f.awaitPull(p, atRest)
 	for _, comment := range []string{apply, apply, "atlantis approve_policies", apply} {
 		p.Comment(comment).Expect()
+		f.awaitPull(p, atRest)
 		f.ExpectApplied(before...)
 	}
 	p.ExpectUnmerged()

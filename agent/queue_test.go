@@ -19,7 +19,7 @@ import (
 // queueFleet has priority-queuing on, and no other feature. It runs Terraform only at full size.
 func queueFleet(t testing.TB, opts atlantistest.Options) *fleet {
 	t.Helper()
-	opts.RunSteps = os.Getenv("LOCKCLUSTER_FULL") == ""
+	opts.RunSteps = !opts.StandIn && os.Getenv("LOCKCLUSTER_FULL") == ""
 	f := newFleet(t, opts)
 	f.run("cluster", "feature", "enable", "priority-queuing")
 	return f
