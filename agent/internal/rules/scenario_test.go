@@ -159,6 +159,21 @@ func TestApplyBehindAPolicyCheckIsRecorded(t *testing.T) {
 	s.expect(p, "apply x@2", "apply y@2", "merge")
 }
 
+// Wherever its owner dies, an apply that Atlantis has received is neither delivered again nor reported as refused.
+func TestApplyLeavesTheInboxBeforeItsDelivery(t *testing.T) {
+	for effects := range 8 {
+		s := busy(t)
+		p := s.planned("x", "y")
+		s.a.fuse = 1 + effects
+		s.say(p, "apply -d x")
+		s.settle(p)
+		deliveries, refused := p.requests[1].deliveries, strings.Contains(strings.Join(p.journal, "\n"), "was refused")
+		if !s.a.dead || deliveries > 1 || deliveries == 1 && refused {
+			t.Errorf("after %d effects (dead: %t): %d deliveries, %q", effects, s.a.dead, deliveries, p.journal)
+		}
+	}
+}
+
 func TestUnlockDuringAPlanReleases(t *testing.T) {
 	s := busy(t)
 	p := s.open("x")
