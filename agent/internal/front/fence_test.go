@@ -61,6 +61,7 @@ type pausedOwner struct {
 func (o pausedOwner) Fence() ledger.Fence         { return o.fence }
 func (o pausedOwner) Owned(ledger.PullID) Pull    { return o }
 func (pausedOwner) Queueing(context.Context) bool { return false }
+func (pausedOwner) Probing() []ledger.PullID      { return nil }
 
 func startFront(t *testing.T, store *ledger.Store, owners Owners) *redis.Client {
 	t.Helper()
