@@ -32,9 +32,6 @@ func (f *fleet) onEqualPaths(env ...string) *fleet {
 	return f
 }
 
-// standIn selects the script that stands in for Terraform. It writes and checks plan files too, and is much faster.
-func standIn(t testing.TB) { t.Setenv("LOCKCLUSTER_TERRAFORM", "stand-in") }
-
 func (f *fleet) awaitCopy(p *atlantistest.Pull) {
 	f.t.Helper()
 	f.awaitPull(p, func(got agent.Pull) bool { return got.State == agent.StateReady && got.PlanCopies == 1 })
@@ -152,8 +149,10 @@ func TestLostAndDamagedCopies(t *testing.T) {
 	f.awaitCopy(pull)
 
 	copies, _ := filepath.Glob(filepath.Join(f.DataDir(other.Name), "lockcluster", "archives", strings.Repeat("[0-9a-f]", 64)))
-	if len(copies) != 1 || os.Truncate(copies[0], 1000) != nil {
-		t.Fatalf("cannot damage the copy among %q", copies)
+	for _, path := range copies {
+		if err := os.Truncate(path, 1000); err != nil && !os.IsNotExist(err) { // outdated ones are swept
+			t.Fatal(err)
+		}
 	}
 	owner.Kill()
 	pull.Expect("planning again")
@@ -163,11 +162,8 @@ func TestLostAndDamagedCopies(t *testing.T) {
 // A rolling restart, a move, a drain and the crash of a lone owner keep every plan.
 func TestRollingRestartKeepsPlans(t *testing.T) {
 	testutil.Long(t)
-	if os.Getenv("LOCKCLUSTER_FULL") == "" {
-		standIn(t)
-	}
 	projects := numbered(20)
-	f := newFleet(t, atlantistest.Options{Projects: projects}).onEqualPaths().pair()
+	f := newFleet(t, atlantistest.Options{Projects: projects, StandIn: os.Getenv("LOCKCLUSTER_FULL") == ""}).onEqualPaths().pair()
 	var pulls []*atlantistest.Pull
 	for _, project := range projects {
 		pulls = append(pulls, f.Open(project))

@@ -113,6 +113,7 @@ func (f *fleet) start(name string, agentFlags ...string) *replica {
 	r := &replica{addr: testutil.FreeAddr(f.t)}
 	if before := f.replica(name); before != nil {
 		r.addr = before.addr
+		before.endApply() // an agent does not start while an orphan uses its directory
 	}
 	r.Process = f.Start(name, r.addr, f.argv(name, r.addr, agentFlags...), f.Env())
 	f.mu.Lock()

@@ -53,8 +53,7 @@ func (f *fleet) startLagging(name string) *replica {
 // A rolling update stops a replica as soon as its successor is ready, which it may not have seen yet.
 func TestHandoverToAnUnseenReplicaKeepsPlans(t *testing.T) {
 	testutil.Long(t)
-	standIn(t)
-	f := newFleet(t, atlantistest.Options{}).onEqualPaths()
+	f := newFleet(t, atlantistest.Options{StandIn: true}).onEqualPaths()
 	a := f.startLagging("a")
 	pull := f.Open("a")
 	pull.Expect("1 to add")
@@ -70,8 +69,7 @@ func TestHandoverToAnUnseenReplicaKeepsPlans(t *testing.T) {
 // An owner that returns without its disk fetches the copy from a replica that has not seen it yet.
 func TestUnseenReplicaFetchesItsCopy(t *testing.T) {
 	testutil.Long(t)
-	standIn(t)
-	f := newFleet(t, atlantistest.Options{}).onEqualPaths()
+	f := newFleet(t, atlantistest.Options{StandIn: true}).onEqualPaths()
 	a := f.start("a", "--grace=1m")
 	pull := f.Open("a")
 	pull.Expect("1 to add")
@@ -90,9 +88,8 @@ func TestUnseenReplicaFetchesItsCopy(t *testing.T) {
 // Dead replicas, even the holder of a copy, do not keep the plans from one that is running.
 func TestHandoverTriesEveryReplica(t *testing.T) {
 	testutil.Long(t)
-	standIn(t)
 	projects := numbered(6)
-	f := newFleet(t, atlantistest.Options{Projects: projects}).onEqualPaths()
+	f := newFleet(t, atlantistest.Options{Projects: projects, StandIn: true}).onEqualPaths()
 	a := f.start("a")
 	var pulls []*atlantistest.Pull
 	for _, project := range projects {

@@ -148,19 +148,19 @@ workflows:
 	owner, other := f.sides(pull)
 	before := len(f.Ran(atlantistest.Plan))
 
-	hold := f.Hold(atlantistest.Plan, "c")
+	hold := f.Hold(atlantistest.Plan, "b")
 	owner.Kill()
 	pull.Comment("infra apply -d b") // before the takeover
 	pull.Expect("lockcluster: ")
 	pull.Expect("apply was refused", "being planned again")
-	pull.Expect("dir: `b`", targetedPlan)
+	pull.Expect("dir: `c`", "Plan by "+fakeforge.Author+" with ()")
 	hold.Wait()
 	pull.Comment("infra apply -d c") // during the last plan
 	hold.Release()
-	pull.Expect("dir: `c`", "Plan by "+fakeforge.Author+" with ()")
+	pull.Expect("dir: `b`", targetedPlan)
 	pull.Expect("apply was refused", "requested before the current plan")
 	f.await(pull, other.Name, agent.StateReady)
-	if got, want := f.Ran(atlantistest.Plan)[before:], []string{pull.Change("b"), pull.Change("c")}; !slices.Equal(got, want) {
+	if got, want := f.Ran(atlantistest.Plan)[before:], []string{pull.Change("c"), pull.Change("b")}; !slices.Equal(got, want) {
 		t.Errorf("planned %q again, want %q", got, want)
 	}
 	f.ExpectApplied(pull.Change("a"))
@@ -197,13 +197,16 @@ func TestDrainMoveAndCancel(t *testing.T) {
 	f.run("replicas", "drain", "a")
 	pull.Expect(textReplanning)
 
-	// Cancel overtakes a comment that waits for the agent's own plan.
+	// Cancel overtakes and drops a comment that waits for the agent's own plan.
 	planning.Wait()
-	pull.Comment("atlantis plan -d b").Comment("atlantis cancel").Expect(cancelled)
+	pull.Comment("atlantis plan -d b").Comment("atlantis cancel")
+	if replies := pull.Expect() + pull.Expect(); !strings.Contains(replies, cancelled) || !strings.Contains(replies, "was not run, because it was cancelled") {
+		t.Fatalf("want the reply to cancel and a notice, in any order:\n%s", replies)
+	}
 	planning.Release()
 	pull.Expect("Plan made")
-	pull.Expect("Plan made")
 	f.await(pull, "b", agent.StateReady)
+	f.expectPlanCount(3)
 
 	// A drained replica takes nothing, also after a restart.
 	f.replica("a").stop(t)
