@@ -120,9 +120,10 @@ type Command struct {
 	Tries int    `json:",omitempty"` // takeovers that have interrupted it
 }
 
-// Names for the webhooks that are no comments.
+// Names for the commands that are no comments.
 const (
 	NameAutoplan = "autoplan" // only a label: its command is a plan
+	NameRequest  = "request"  // an API plan or a "Discard"
 	NameClose    = "close"
 	NameLabels   = "labels" // stored for the pull request's labels; Atlantis ignores it
 )
@@ -198,7 +199,7 @@ func (s *State) InFlight() []string {
 // Interruptible reports whether a plan is in flight, and no command that changes state.
 func (s *State) Interruptible() bool {
 	labels := s.InFlight()
-	return (slices.Contains(labels, forge.Plan) || slices.Contains(labels, NameAutoplan)) &&
+	return slices.ContainsFunc(labels, func(name string) bool { return name == forge.Plan || name == NameAutoplan || name == NameRequest }) &&
 		!slices.ContainsFunc(labels, func(name string) bool { return forge.Command{Name: name}.ChangesState() })
 }
 

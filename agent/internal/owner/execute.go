@@ -83,7 +83,7 @@ func (p *pull) perform(ctx context.Context, effect rules.Effect) (_ rules.Event,
 	case rules.Admit:
 		p.admit(e.Refusal)
 	case rules.Signal:
-		return p.signal(), nil
+		return p.signal(e.Order), nil
 	case rules.Mark:
 		if err := p.m.Disk.Mark(p.id.Repo, p.id.Number, e.Mark); err != nil {
 			p.log.Warn("could not mark the files: a restart will plan again", "error", err)

@@ -84,9 +84,12 @@ func (a *monitor) workers() map[ledger.PullID][]child.Worker {
 	return found
 }
 
-func (p *pull) signal() (sent rules.Signalled) {
+func (p *pull) signal(order uint64) (sent rules.Signalled) {
 	for _, w := range p.m.atlantis.workers()[p.id] {
-		sent.Processes += w.Interrupt()
+		if p.signalled[w] != order {
+			p.signalled[w] = order
+			sent.Processes += w.Interrupt()
+		}
 	}
 	if sent.Processes > 0 {
 		p.log.Warn("interrupted the plan", "processes", sent.Processes)

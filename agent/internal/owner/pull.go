@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/agent/internal/child"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/rules"
 	"github.com/lockcluster/lockcluster/compat"
@@ -33,19 +34,20 @@ type pull struct {
 	observed []rules.Event
 
 	// Only the pull request's goroutine changes what follows.
-	rules    rules.Pull
-	removed  []uint64                      // revisions of entries that the mirror may still show
-	labels   map[uint64]string             // of the entries that an older agent has stored without one
-	awaiting map[uint64]context.CancelFunc // by ticket
-	request  request                       // that the rules are deciding on
-	slot     bool                          // holds a token of Manager.replans
-	stopCopy func()
+	rules     rules.Pull
+	removed   []uint64                      // revisions of entries that the mirror may still show
+	labels    map[uint64]string             // of the entries that an older agent has stored without one
+	awaiting  map[uint64]context.CancelFunc // by ticket
+	request   request                       // that the rules are deciding on
+	slot      bool                          // holds a token of Manager.replans
+	stopCopy  func()
+	signalled map[child.Worker]uint64 // by which order
 }
 
 func newPull(m *Manager, fence ledger.Fence, cancel context.CancelFunc) *pull {
 	p := &pull{
 		m: m, id: fence.Pull, log: m.Log.With("repo", fence.Pull.Repo, "pull", fence.Pull.Number), cancel: cancel,
-		changed: make(chan struct{}, 1), requests: make(chan request),
+		changed: make(chan struct{}, 1), requests: make(chan request), signalled: map[child.Worker]uint64{},
 		labels: map[uint64]string{}, awaiting: map[uint64]context.CancelFunc{}, stopCopy: func() {},
 	}
 	p.rules.Config = rules.Config{

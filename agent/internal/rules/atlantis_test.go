@@ -196,7 +196,7 @@ func (c *command) plan() {
 	for _, dir := range c.dirs() {
 		written[dir] = compat.PlanErrored
 		delete(c.at.files(c.pull).plans, dir)
-		if c.cancelled || !c.lock(dir) {
+		if c.cancelled && len(written) > 1 || !c.lock(dir) {
 			continue
 		}
 		if c.exec(c.work) && c.ending != stepFails {

@@ -49,8 +49,9 @@ type (
 	Post struct{ Text string }
 	// Admit answers a [Requested]. Without a refusal, the request starts.
 	Admit struct{ Refusal string }
-	// Signal interrupts the pull request's processes.
-	Signal struct{}
+	// Signal interrupts each of the pull request's processes, once for each order: after a second signal Terraform
+	// exits without releasing its state lock.
+	Signal struct{ Order uint64 }
 )
 
 // Effects on the files.

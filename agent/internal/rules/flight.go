@@ -2,7 +2,6 @@ package rules
 
 import (
 	"slices"
-	"time"
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/forge"
@@ -11,9 +10,8 @@ import (
 
 // Names of jobs that no webhook has asked for.
 const (
-	nameRequest = "request" // an API plan or a "Discard"
-	nameNotice  = "notice"  // an apply that carries a refusal
-	nameStray   = "unknown" // whatever writes after the end of all commands
+	nameNotice = "notice"  // an apply that carries a refusal
+	nameStray  = "unknown" // whatever writes after the end of all commands
 )
 
 // stage is how far a job has come.
@@ -42,10 +40,9 @@ type flight struct {
 	reads    int               // that were failed with the refusal
 	doubted  bool              // see [Doubted]
 	discard  string            // why the plans must be discarded at the end
-	signalIn window            // of an interrupt
+	reported string            // the reason for a discard that has its notice
+	stop     interruption
 }
-
-type window struct{ from, to time.Time }
 
 func named(name string) ledger.Command { return ledger.Command{Command: forge.Command{Name: name}} }
 
@@ -60,7 +57,7 @@ func isAutoplan(c ledger.Command) bool { return c.Pushed && c.Why == "" }
 func isOwn(c ledger.Command) bool { return c.Why != "" }
 
 func isRequest(c ledger.Command) bool {
-	return c.Name == nameRequest || c.Name == forge.Apply && c.Received == 0
+	return c.Name == ledger.NameRequest || c.Name == forge.Apply && c.Received == 0
 }
 
 // writes reports whether a command can store a status.
@@ -134,15 +131,20 @@ const jobsMax = 100
 
 // fallback reports whether the next command may start although the end of the flight is not proven.
 func (p *Pull) fallback() bool {
-	return p.view.Activity == Silent && p.flight.discard == "" && len(p.flight.jobs) < jobsMax
+	return p.view.Activity == Silent && len(p.flight.jobs) < jobsMax
 }
 
 // cancelled reports whether a plan may start beside a plan whose cancel has ended.
 func (p *Pull) cancelled() bool {
 	f := &p.flight
-	if p.view.Activity != Working || !f.owes(isPlan) || f.discard != "" || len(f.jobs) >= jobsMax {
+	if p.view.Activity != Working || !f.owes(isPlan) || len(f.jobs) >= jobsMax {
 		return false
 	}
 	last := f.jobs[len(f.jobs)-1]
 	return last.Name == forge.Cancel && last.stage != handled
+}
+
+// doomed reports whether the end of the flight must discard or clean up, which would also hit a new plan.
+func (p *Pull) doomed() bool {
+	return p.flight.discard != "" || p.State.Closed && p.flight.owes(isPlan)
 }

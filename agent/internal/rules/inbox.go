@@ -51,9 +51,11 @@ func (p *Pull) due(label string) bool {
 		return false
 	case label == ledger.NameClose:
 		return !p.flight.has(ledger.Command.ChangesState) || p.view.Activity == Silent && !p.flight.owes(ledger.Command.ChangesState)
+	case (label == forge.Plan || label == ledger.NameAutoplan) && p.doomed():
+		return false
 	}
-	plans := label == forge.Plan || label == ledger.NameAutoplan
-	return p.view.Intake == Accepting && (p.Phase == Idle || p.fallback() || plans && p.cancelled())
+	// A push does not start beside a cancelled plan: Atlantis would wait for the clone, and hold up every verdict.
+	return p.view.Intake == Accepting && (p.Phase == Idle || p.fallback() || label == forge.Plan && p.cancelled())
 }
 
 func (l Loaded) apply(p *Pull) {
@@ -72,7 +74,10 @@ func (l Loaded) apply(p *Pull) {
 		p.close(l.Entry)
 	case l.Command.Name == forge.Cancel:
 		p.State.CancelledAt = l.Entry.Revision
-	case p.Phase == Idle || isPlan(l.Command): // it may have been reopened, and no clean-up must follow
+	case p.Phase == Idle: // it may have been reopened, and no clean-up must follow
+		p.State.Closed = false
+	case p.State.Closed && isPlan(l.Command):
+		p.cleanUp()
 		p.State.Closed = false
 	}
 	p.begin(l.Command)
@@ -177,7 +182,7 @@ func (p *Pull) inInbox(cmd ledger.Command) bool {
 
 // apply records an HTTP request as a running command. Without a user it is never repeated.
 func (r Requested) apply(p *Pull) {
-	cmd := named(nameRequest)
+	cmd := named(ledger.NameRequest)
 	if r.Applies {
 		if why := p.objection(math.MaxUint64); why != "" { // it makes its own plan
 			p.do(Admit{why})

@@ -211,7 +211,7 @@ func (w *world) judgeRest(p *pull) {
 		return
 	}
 	status := w.status(p)
-	if p.closed && p.requests[len(p.requests)-1].Name == ledger.NameClose && len(status.Locks)+len(status.Projects) > 0 {
+	if p.closed && len(status.Locks)+len(status.Projects) > 0 {
 		w.violate("%s is closed, but has locks or a status", p.id)
 	}
 	for _, shown := range status.Projects {

@@ -14,6 +14,15 @@ const (
 	signalRetry    = 250 * time.Millisecond
 )
 
+// interruption is the progress of an [ledger.OrderInterrupt].
+type interruption struct {
+	order     uint64    // its revision; 0: nothing is to be signalled
+	next      time.Time // of the next search for processes
+	deadline  time.Time // for the end of the cancel
+	processes int       // signalled so far
+	stage     stage     // of the plan
+}
+
 // obey executes the oldest order. Orders do not wait for commands.
 func (p *Pull) obey() {
 	i := slices.IndexFunc(p.view.Inbox, func(e ledger.Entry) bool { return e.Order != "" })
@@ -34,7 +43,7 @@ func (p *Pull) obey() {
 		}
 	case ledger.OrderInterrupt:
 		if e.Argument == p.State.Generation && p.State.Interruptible() {
-			then = p.interrupt()
+			then = p.interrupt(e.Revision)
 		}
 	}
 	p.save(e)
@@ -42,11 +51,16 @@ func (p *Pull) obey() {
 }
 
 // interrupt gives up the running plan, and returns the delivery of the cancel for its remaining projects.
-func (p *Pull) interrupt() []Effect {
+func (p *Pull) interrupt(order uint64) []Effect {
 	f := &p.flight
 	i := slices.IndexFunc(f.jobs, func(j job) bool { return isPlan(j.Command) && j.stage == owesResult })
 	f.finish(isPlan)
-	f.discard, f.signalIn = textInterrupted, window{p.now, p.now.Add(cancelPatience)}
+	if i < 0 && f.discard == "" && !f.has(isRequest) {
+		f.stop.stage = finishing
+	} else if i >= 0 {
+		f.stop.stage, f.stop.deadline = owesResult, p.now.Add(cancelPatience)
+	}
+	f.discard, f.stop.order, f.stop.processes = textInterrupted, order, 0
 	p.State.NeedsPlan, p.State.Interrupted = textInterrupted, p.State.Generation
 	p.abandon()
 	if i < 0 { // no project remains, and Atlantis would keep the cancel for the next command
@@ -60,16 +74,17 @@ func (p *Pull) interrupt() []Effect {
 
 // signal interrupts the plan's processes after the cancel has ended. Otherwise its next project would start.
 func (p *Pull) signal() {
-	w := p.flight.signalIn
-	if !w.from.IsZero() && !p.now.Before(w.from) && (p.view.Activity == Working || p.now.After(w.to)) {
-		p.do(Signal{})
+	stop := p.flight.stop
+	// Atlantis goes on after a failed hook, and never cancels the first project. After the result, hooks may finish.
+	if stop.order == 0 || stop.processes > 0 && stop.stage == finishing {
+		return
+	}
+	if p.now.After(stop.next) && (p.view.Activity == Working || p.now.After(stop.deadline)) {
+		p.do(Signal{stop.order})
 	}
 }
 
-// apply ends the signalling: after a second signal Terraform exits without releasing its state lock.
 func (s Signalled) apply(p *Pull) {
-	p.flight.signalIn.from = time.Time{}
-	if s.Processes == 0 { // the plan is between two steps
-		p.flight.signalIn.from = p.now.Add(signalRetry)
-	}
+	stop := &p.flight.stop
+	stop.next, stop.processes = p.now.Add(signalRetry), stop.processes+s.Processes
 }

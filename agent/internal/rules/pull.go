@@ -102,12 +102,17 @@ func (p *Pull) advance() {
 		p.save()
 	case p.view.Activity == Ended && (p.Phase == Running || p.Phase == Settling):
 		p.Phase = Settling
-		if p.State.Closed { // again: a plan may have outlasted the close
-			p.abandon()
-			p.do(CleanUp{}, RemoveFiles{})
+		if p.State.Closed {
+			p.cleanUp()
 		}
 		p.do(ReadStatus{})
 	}
+}
+
+// cleanUp repeats that of a close, which a plan may have outlasted.
+func (p *Pull) cleanUp() {
+	p.abandon()
+	p.do(CleanUp{}, RemoveFiles{})
 }
 
 func (p *Pull) forget() {

@@ -66,9 +66,11 @@ func (p *Pull) abandon() {
 }
 
 // replans returns the commands that make the unapplied plans among projects again, as they were requested. A command
-// is narrowed to single projects if it also covers some that have no plan, or one with other arguments.
-func replans(plans []ledger.Command, projects []compat.ProjectStatus, why string) (commands []ledger.Command) {
-	for i, cmd := range plans {
+// is narrowed to single projects if it also covers some that have no plan, or one with other arguments. A running
+// plan may have stored its result, so it counts as the newest; the caller repeats it.
+func replans(stored []ledger.Command, projects []compat.ProjectStatus, why string, running ...ledger.Command) (commands []ledger.Command) {
+	plans := slices.Concat(stored, slices.DeleteFunc(slices.Clone(running), func(c ledger.Command) bool { return !isPlan(c) }))
+	for i, cmd := range stored {
 		cmd.Why = why
 		var narrowed []ledger.Command
 		whole := true

@@ -304,7 +304,7 @@ func (o *ownership) send(e rules.Send) rules.Answer {
 
 func (o *ownership) signal() (sent rules.Signalled) {
 	for _, c := range o.at.commandsOf(o.pull) {
-		if c.child && c.w.procfs {
+		if c.child && !c.signalled && c.w.procfs {
 			c.signalled, c.until, sent.Processes = true, c.w.now, sent.Processes+1
 			c.w.note(c.pull, "signal "+c.Name)
 		}

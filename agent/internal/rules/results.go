@@ -28,7 +28,9 @@ func (s Stored) apply(p *Pull) {
 		p.begin(named(nameStray))
 	}
 	switch writer := f.writer(); {
-	case f.discard != "" || f.has(isRequest):
+	case f.discard != "":
+		f.stop.stage = finishing
+	case f.has(isRequest):
 	case f.has(is(nameStray)):
 		f.discard = textWriteFailed
 	case writer != nil:
@@ -41,7 +43,7 @@ func (s Stored) apply(p *Pull) {
 		p.State.PlannedAt, p.State.NeedsPlan = max(p.State.PlannedAt, s.Index), ""
 	}
 	lost := slices.ContainsFunc(s.Projects, ledger.HasPlan) || f.has(isAutoplan) && len(s.Projects) > 0
-	if s.Discarded && lost && p.State.NeedsPlan != textWriteFailed {
+	if s.Discarded && lost {
 		p.reportDiscarded(textWriteFailed)
 	}
 	p.save()
@@ -50,6 +52,7 @@ func (s Stored) apply(p *Pull) {
 // attribute records a job's result.
 func (p *Pull) attribute(j *job, s Stored) {
 	projects := selected(j.Command, s.Projects)
+	checks := isPlan(j.Command) && p.PolicyChecks && len(p.flight.blocked) == 0 // none follows an error
 	switch {
 	case j.Targeted() && len(projects) == 0: // a typo, after which Atlantis writes the status back
 		p.fail(s.Index)
@@ -61,7 +64,7 @@ func (p *Pull) attribute(j *job, s Stored) {
 		p.fail(s.Index)
 	}
 	j.stage = finishing
-	if isPlan(j.Command) && p.PolicyChecks && anyIs(projects, compat.Planned, compat.PlannedNoChanges) {
+	if checks && anyIs(projects, compat.Planned, compat.PlannedNoChanges) {
 		j.stage = owesPolicy
 	}
 }
@@ -82,6 +85,10 @@ func (Unlocked) apply(p *Pull) {
 // check with "0/0 projects". A notice in a user's name fails that check again.
 func (p *Pull) reportDiscarded(why string) {
 	p.State.NeedsPlan = why
+	if p.flight.reported == why {
+		return
+	}
+	p.flight.reported = why
 	i := slices.IndexFunc(p.flight.jobs, func(j job) bool { return isAutoplan(j.Command) })
 	if i >= 0 && why == textWriteFailed {
 		p.notify(p.flight.jobs[i].User, why+". "+textFalseCheck+". "+p.planAgain())
@@ -109,9 +116,7 @@ func (s Status) apply(p *Pull) {
 func (p *Pull) land(s Status) {
 	f := &p.flight
 	p.endRefusal()
-	if f.has(isRequest) || slices.ContainsFunc(f.jobs, func(j job) bool {
-		return is(forge.Plan, forge.Apply)(j.Command) && (j.stage == owesResult || j.stage == handled)
-	}) {
+	if slices.ContainsFunc(f.jobs, func(j job) bool { return j.leftNoResult(s) }) {
 		p.fail(s.Index)
 	}
 	// Without its write, a new plan would pass for the one that was checked, and an applied one would stay applicable.
@@ -120,12 +125,21 @@ func (p *Pull) land(s Status) {
 		f.discard = textWriteFailed
 	}
 	if f.discard != "" && !p.State.Closed {
-		if f.discard != textWriteFailed || p.State.NeedsPlan != textWriteFailed || f.jobs[0].stage == owesResult { // else it is reported
-			p.reportDiscarded(f.discard)
-		}
+		p.reportDiscarded(f.discard)
 		p.do(Discard{})
 	}
 	*f = flight{}
+}
+
+// leftNoResult reports whether an ended job has not done what a waiting apply may depend on.
+func (j job) leftNoResult(s Status) bool {
+	switch {
+	case j.stage != owesResult && (j.stage != handled || j.Pushed): // Atlantis ignores updates such as a new title
+		return false
+	case is(forge.Import, forge.State)(j.Command): // on success they write only to discard a plan
+		return slices.ContainsFunc(selected(j.Command, s.Projects), ledger.HasPlan)
+	}
+	return is(forge.Plan, forge.Apply, ledger.NameRequest)(j.Command)
 }
 
 func (p *Pull) rest(s Status) {

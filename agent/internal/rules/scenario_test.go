@@ -107,6 +107,17 @@ func TestPlanWithoutAResultIsNotRepeated(t *testing.T) {
 	s.expect(p, "~planning again", "plan x@1 -var=reviewed")
 }
 
+// The owner dies between Atlantis's write and its own record of that result.
+func TestUnrecordedResultRevivesNoOlderCommand(t *testing.T) {
+	s := busy(t, withoutAutoplan)
+	p := s.planned("x", "y")
+	p.push(s.usual)
+	s.say(p, "plan -d y")
+	s.run(5 * time.Second)
+	s.a.fuse = 1
+	s.expect(p, "plan y@2", "~planning again", "plan y@2")
+}
+
 func TestQueueRepeatsTheRefusedCommand(t *testing.T) {
 	s := busy(t, withoutAutoplan)
 	holder, p := s.planned("s"), s.open("s", "t")
@@ -275,6 +286,8 @@ func TestApplyIsJudgedAtItsTurn(t *testing.T) {
 		s.say(p, "apply")
 		s.expect(p, "~waited for failed")
 	}
+	s.say(p, "import -d x a.b id", "apply") // the model's import fails
+	s.expect(p, "~waited for failed")
 	p.comment("apply -d x", script{ending: stepFails})
 	s.say(p, "apply -d y")
 	s.expect(p, "apply x@1", "~waited for failed")
@@ -327,6 +340,25 @@ func TestInterruptEndsOnlyThePlanThatItMeans(t *testing.T) {
 	if slices.ContainsFunc(s.status(p).Projects, ledger.HasPlan) {
 		t.Error("a plan can be applied")
 	}
+}
+
+func TestInterruptOutlastsAHookAndSparesTheLast(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x", "y")
+	p.comment("plan", script{preHook: time.Hour, work: time.Hour, postHook: time.Minute})
+	s.run(time.Second)
+	p.order(ledger.OrderInterrupt, p.state.Generation)
+	s.expect(p, "signal plan", "signal plan", "~an operator interrupted")
+}
+
+func TestCommentOnAClosedPullRequestKeepsNoLock(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	p.comment("plan", script{forge: time.Minute})
+	s.run(time.Second)
+	p.close()
+	s.say(p, "plan")
+	s.expect(p, "plan x@1")
 }
 
 // Without a proof of the end, commands follow each other after a silence, but nothing is copied or moved.

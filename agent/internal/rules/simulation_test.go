@@ -154,7 +154,8 @@ func TestSimulation(t *testing.T) {
 // A seed repeats its history exactly.
 func TestSimulationIsDeterministic(t *testing.T) {
 	for seed := range uint64(20) {
-		if simulate(seed, &strings.Builder{}).log.String() != simulate(seed, &strings.Builder{}).log.String() {
+		first, second := simulate(seed, &strings.Builder{}), simulate(seed, &strings.Builder{})
+		if first.log.String() != second.log.String() {
 			t.Fatalf("seed %d gives two histories", seed)
 		}
 	}

@@ -74,7 +74,7 @@ func (p *Pull) recover(status Status, lost bool) {
 	repeats := p.interrupted(status.Index)
 	if lost {
 		s.NeedsPlan = textLost
-		s.Todo = schedule(replans(s.Plans, status.Projects, textLost), s.Todo...)
+		s.Todo = schedule(replans(s.Plans, status.Projects, textLost, s.Running...), s.Todo...)
 	}
 	s.Todo = schedule(s.Todo, repeats...)
 	switch {
@@ -107,9 +107,6 @@ func (p *Pull) interrupted(index uint64) (repeats []ledger.Command) {
 			cmd.Why = "the replica that was running the " + cmd.Name + " has failed"
 			repeats = append(repeats, cmd)
 		default:
-			if isPlan(cmd) { // it may have replaced the remembered plans
-				s.Plans = nil
-			}
 			p.notify("", "the "+cmd.Name+" requested by "+cmd.User+" was interrupted when its replica failed. Repeat it")
 		}
 	}
