@@ -65,6 +65,14 @@ func (p *Pull) abandon() {
 	p.dropWaits(anyWait)
 }
 
+// loseTrack follows a result that may belong to an unknown plan command. Any remembered one could undo that.
+func (p *Pull) loseTrack() {
+	if len(p.State.Queue.Waits) > 0 {
+		p.notify("", "this pull request has left the queue, because it is not known which plan command ran last. "+p.planAgain())
+	}
+	p.abandon()
+}
+
 // replans returns the commands that make the unapplied plans among projects again, as they were requested. A command
 // is narrowed to single projects if it also covers some that have no plan, or one with other arguments. A running
 // plan may have stored its result, so it counts as the newest; the caller repeats it.

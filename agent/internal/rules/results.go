@@ -35,11 +35,8 @@ func (s Stored) apply(p *Pull) {
 		f.discard = textWriteFailed
 	case writer != nil:
 		p.attribute(writer, s)
-	case f.owes(isPlan): // nothing says which arguments made these plans, so no command may be repeated
-		if len(p.State.Queue.Waits) > 0 {
-			p.notify("", "this pull request has left the queue, because two of its commands overlapped. "+p.planAgain())
-		}
-		p.abandon()
+	case f.owes(isPlan):
+		p.loseTrack()
 		p.State.PlannedAt, p.State.NeedsPlan = max(p.State.PlannedAt, s.Index), ""
 	}
 	lost := slices.ContainsFunc(s.Projects, ledger.HasPlan) || f.has(isAutoplan) && len(s.Projects) > 0

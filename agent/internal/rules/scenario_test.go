@@ -324,6 +324,18 @@ func TestPlanBesideACancelledOneIsNeverRepeated(t *testing.T) {
 	s.expect(p, "~Comment `atlantis plan`")
 }
 
+func TestTakeoverOfACancelledPlanRepeatsNoOlderOne(t *testing.T) {
+	s := busy(t)
+	holder, p := s.planned("x"), s.planned("x", "y")
+	p.comment("plan -d y -- -target=one", script{work: time.Minute})
+	s.run(2 * time.Second)
+	s.say(p, "cancel")
+	s.run(10 * time.Second)
+	s.a.kill()
+	holder.close()
+	s.expect(p, "~has left the queue", "~was interrupted", "~Comment `atlantis plan`")
+}
+
 func TestInterruptEndsOnlyThePlanThatItMeans(t *testing.T) {
 	s := busy(t)
 	p := s.planned("x", "y")

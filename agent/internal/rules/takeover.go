@@ -107,6 +107,9 @@ func (p *Pull) interrupted(index uint64) (repeats []ledger.Command) {
 			cmd.Why = "the replica that was running the " + cmd.Name + " has failed"
 			repeats = append(repeats, cmd)
 		default:
+			if isPlan(cmd) {
+				p.loseTrack()
+			}
 			p.notify("", "the "+cmd.Name+" requested by "+cmd.User+" was interrupted when its replica failed. Repeat it")
 		}
 	}
