@@ -111,7 +111,9 @@ func (h history) tookEffect(p pullHistory, e sentEvent) bool {
 	}
 	switch {
 	case e.command == "":
-		return strings.Contains(h.journal, fmt.Sprintf("plan %s %d.", p.projects[0], e.version))
+		next := slices.IndexFunc(p.sent, func(other sentEvent) bool { return other.ID == e.ID }) + 1
+		superseded := next < len(p.sent) && p.sent[next].command == "" // of consecutive pushes, the newest is planned
+		return superseded || strings.Contains(h.journal, fmt.Sprintf("plan %s %d.", p.projects[0], e.version))
 	case e.command == "unlock":
 		return replied("have been unlocked")
 	case strings.HasPrefix(e.command, "apply") && (replied("an apply was interrupted") || replied("apply was refused")):

@@ -118,6 +118,7 @@ func TestSingleProcessWithBoltDB(t *testing.T) {
 	runInBackground(t, "", "server", "--node-id=n1", "--data-dir="+t.TempDir(), "--enhanced-locking-backend=boltdb",
 		"--grpc-addr="+addr, "--http-addr="+testutil.FreeAddr(t), "--resp-addr="+testutil.FreeAddr(t))
 	f := fleetOn(t, &e2e.Nodes{All: []*e2e.Node{{GRPC: addr}}}, atlantistest.Options{RunSteps: true})
+	f.idle = true // these nodes cannot run the command line
 	owner := f.start("a")
 	p := f.Open("a")
 	p.Expect("Plan made")

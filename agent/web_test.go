@@ -112,6 +112,7 @@ func TestOneAddress(t *testing.T) {
 	// The global apply lock binds all replicas, and any of them lifts it.
 	other.expect(t, post, "/apply/lock", user, http.StatusOK, "")
 	pull.Comment("atlantis apply -d b").Expect("`atlantis apply` is disabled")
+	f.awaitPull(pull, atRest) // an apply that waits behind a failed one is refused
 	owner.expect(t, del, "/apply/unlock", user, http.StatusOK, "")
 	pull.Comment("atlantis apply -d b").Expect("Apply complete!")
 
@@ -122,6 +123,7 @@ func TestOneAddress(t *testing.T) {
 	pull.Expect("discarded")
 	other.expectLocks(t, "b#1")
 	pull.Comment("atlantis apply -d a").Expect()
+	f.awaitPull(pull, atRest)
 	f.ExpectApplied(pull.Change("b"))
 
 	// Atlantis's API, which releases the pull request's locks afterwards.
