@@ -210,12 +210,16 @@ func describe(p Pull, s *ledger.State, takenOver bool, status ledger.Status) (st
 		return StateBusy, "waiting for a replica"
 	case !takenOver:
 		return StateBusy, "taking over"
+	case s.Interrupted == s.Generation && s.Interruptible():
+		return StateBusy, "interrupting the plan"
 	case len(s.Running) > 0:
 		return StateBusy, strings.TrimSuffix("running "+s.Running[0].Name+": "+s.Running[0].Why, ": ")
 	case len(s.Finishing) > 0:
 		return StateBusy, "finishing " + s.Finishing[0]
 	case p.Inbox > 0:
 		return StateBusy, "delivering events"
+	case len(s.Notices) > 0:
+		return StateBusy, "posting a notice"
 	case len(s.Todo) > 0:
 		return StateNeedsPlan, "will be planned: " + s.Todo[0].Why
 	case len(p.Waits) > 0:
@@ -322,7 +326,7 @@ func (a Admin) Interrupt(ctx context.Context, pull string) error {
 		return err
 	}
 	var now ledger.State
-	err = a.await(ctx, "the plan has not ended: watch \"lockcluster pulls list\"", func(*ledger.View) bool {
+	err = a.await(ctx, "the plan is not known to have ended: repeat this only if \"lockcluster pulls list\" still shows it a minute later", func(*ledger.View) bool {
 		var unread error
 		now, unread = a.store.State(ctx, id)
 		return unread == nil && (now.Generation != before.Generation || now.Interrupted != before.Generation || len(now.InFlight()) == 0)

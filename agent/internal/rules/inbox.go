@@ -103,6 +103,9 @@ func (p *Pull) judge(l Loaded) Outcome {
 		return Unreadable
 	case cmd.Name == ledger.NameLabels:
 		return Delivered
+	case by == forge.Cancel && cmd.Pushed:
+		notRun("it was cancelled before it started. The pushed commit has no plan. " + p.planAgain())
+		return Dropped
 	case by == forge.Cancel:
 		notRun("it was cancelled before it started")
 		return Dropped

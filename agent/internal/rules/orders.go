@@ -58,14 +58,17 @@ func (p *Pull) interrupt(order uint64) []Effect {
 	if i < 0 && f.discard == "" && !f.has(isRequest) {
 		f.stop.stage = finishing
 	} else if i >= 0 {
-		f.stop.stage, f.stop.deadline = owesResult, p.now.Add(cancelPatience)
+		f.stop.stage = owesResult
 	}
 	f.discard, f.stop.order, f.stop.processes = textInterrupted, order, 0
 	p.State.NeedsPlan, p.State.Interrupted = textInterrupted, p.State.Generation
 	p.abandon()
-	if i < 0 { // no project remains, and Atlantis would keep the cancel for the next command
+	// Atlantis keeps a cancel that comes too late for the next command. After a push, its hooks wait for the plan's clone.
+	pushed := slices.ContainsFunc(p.view.Inbox, func(e ledger.Entry) bool { return e.Command == ledger.NameAutoplan })
+	if i < 0 || pushed || p.State.Closed || f.has(is(forge.Cancel)) {
 		return nil
 	}
+	f.stop.deadline = p.now.Add(cancelPatience)
 	cancel := named(forge.Cancel)
 	cancel.User, cancel.Why = f.jobs[i].User, "an operator interrupts the plan"
 	p.begin(cancel)

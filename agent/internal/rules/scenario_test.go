@@ -363,6 +363,16 @@ func TestInterruptOutlastsAHookAndSparesTheLast(t *testing.T) {
 	s.expect(p, "signal plan", "signal plan", "~an operator interrupted")
 }
 
+func TestInterruptBeforeAPushSignalsEachProject(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x", "y")
+	p.comment("plan", script{work: time.Hour})
+	s.run(time.Second)
+	p.push(s.usual)
+	p.order(ledger.OrderInterrupt, p.state.Generation)
+	s.expect(p, "signal plan", "signal plan", "~an operator interrupted", "plan x@2", "plan y@2")
+}
+
 func TestCommentOnAClosedPullRequestKeepsNoLock(t *testing.T) {
 	s := busy(t)
 	p := s.planned("x")

@@ -93,7 +93,8 @@ func (a *app) pullsInterruptCommand() *cobra.Command {
 processes once, and discards all plans of the pull request. It waits for the plan's
 end until --timeout; the waiting commands then run. It never interrupts an apply.
 
-Repeating it sends another SIGINT, on which Terraform can leave its state locked.`,
+The signal waits up to 30 s for the hooks of the cancel. If Terraform survives it,
+repeat the command: a second SIGINT ends Terraform, but can leave its state locked.`,
 		Example: "  lockcluster pulls interrupt acme/infra#14 --timeout 2m",
 		Args:    args(1, 1),
 	}
