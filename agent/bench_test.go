@@ -24,6 +24,136 @@ const benchGrace = "--grace=1m"
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
+// dialAdmin returns an Admin for a cluster that is not secured. It is cheaper to poll than the command line.
+func (f *fleet) dialAdmin() agent.Admin {
+	f.t.Helper()
+	c, err := client.New(client.Config{Endpoints: f.nodes.GRPC(), ExactValues: true})
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.t.Cleanup(func() { _ = c.Close() })
+	return agent.NewAdmin(c, "")
+}
+
+// reportTimes reports the median and the maximum.
+func reportTimes(b *testing.B, name string, times []time.Duration) {
+	b.Helper()
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(milliseconds(e2e.Percentile(times, 50)), name+"-p50-ms")
+	b.ReportMetric(milliseconds(e2e.Percentile(times, 100)), name+"-max-ms")
+}
+
+// timeUntil returns how long a condition takes to become true. Unlike [testutil.WaitFor], it does not back off.
+func timeUntil(b *testing.B, done func() bool) time.Duration {
+	b.Helper()
+	start := time.Now()
+	for !done() {
+		if time.Since(start) > patience {
+			b.Fatalf("not true within %v", patience)
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+	return time.Since(start)
+}
+
+// busyPair starts three nodes and two busy replicas that run hooks and policy checks, and carry plans.
+func busyPair(b *testing.B) *fleet {
+	b.Helper()
+	f := fleetOn(b, e2e.Start(b, 3), atlantistest.Options{Hooks: true, PolicyChecks: true}).onEqualPaths()
+	f.agentFlags = append(f.agentFlags, benchGrace)
+	return f.pair()
+}
+
+// awaitChecked returns at the last comment of a plan, when the command may still be running.
+func awaitChecked(b *testing.B, p *atlantistest.Pull) {
+	b.Helper()
+	for _, text := range []string{"1 to add", "Ran Policy Check"} {
+		if reply := p.Reply(); !strings.Contains(reply, text) {
+			b.Fatalf("the reply on #%d lacks %q:\n%s", p.Number, text, reply)
+		}
+	}
+}
+
+// BenchmarkCopyAndMove measures the time from the last comment of a push's plan until its copy is confirmed, and,
+// with a move ordered at that comment, until the pull request is ready on the other replica.
+func BenchmarkCopyAndMove(b *testing.B) {
+	f := busyPair(b)
+	admin, pull := f.dialAdmin(), f.Open("a")
+	awaitChecked(b, pull)
+	ready := func(copies int) bool {
+		pulls, _ := admin.Pulls(b.Context())
+		pulls = inRepo(atlantistest.RepoName, pulls)
+		return len(pulls) == 1 && pulls[0].State == agent.StateReady && pulls[0].PlanCopies >= copies
+	}
+	var copies, moves []time.Duration
+	for b.Loop() {
+		awaitChecked(b, pull.Push("a"))
+		copies = append(copies, timeUntil(b, func() bool { return ready(1) }))
+
+		awaitChecked(b, pull.Push("a"))
+		start := time.Now()
+		f.run("pulls", "move", nameOf(pull), "--timeout="+patience.String())
+		timeUntil(b, func() bool { return ready(0) })
+		moves = append(moves, time.Since(start))
+	}
+	f.expectPlanCount(1 + 2*b.N)
+	reportTimes(b, "copy", copies)
+	reportTimes(b, "move", moves)
+	b.Log(loadAverage())
+}
+
+// BenchmarkQueueHandoff measures the time from closing the holder until the next "terraform plan" starts.
+func BenchmarkQueueHandoff(b *testing.B) {
+	f := busyPair(b)
+	f.run("cluster", "feature", "enable", "priority-queuing")
+	holder := f.Open("a")
+	awaitChecked(b, holder)
+	var times []time.Duration
+	for b.Loop() {
+		next := f.Open("a")
+		next.Expect(position(1))
+		hold, start := f.Hold(atlantistest.Plan, "a"), time.Now()
+		holder.Close()
+		timeUntil(b, hold.Reached)
+		times = append(times, time.Since(start))
+		hold.Release()
+		awaitChecked(b, next)
+		holder = next
+	}
+	reportTimes(b, "handoff", times)
+	b.Log(loadAverage())
+}
+
+// BenchmarkReply measures the time from "atlantis plan" until the plan's comment. A busy replica, whose webhooks arrive
+// at its peer, takes turns with an idle Atlantis alone on BoltDB.
+func BenchmarkReply(b *testing.B) {
+	f := busyPair(b)
+	managed := f.Open("a")
+	awaitChecked(b, managed)
+	_, peer := f.sides(managed)
+	atlantis, unmanaged := f.StartAtlantis(), f.Open("b")
+	awaitChecked(b, unmanaged)
+	plan := func(url string, p *atlantistest.Pull) time.Duration {
+		f.WaitIdle()
+		f.awaitCopy(managed)
+		f.SendTo(url)
+		comments, start := len(p.Forge.Comments()), time.Now()
+		p.Comment("atlantis plan")
+		timeUntil(b, func() bool { return len(p.Forge.Comments()) > comments+1 })
+		took := time.Since(start)
+		awaitChecked(b, p)
+		return took
+	}
+	var withAgent, alone []time.Duration
+	for b.Loop() {
+		withAgent, alone = append(withAgent, plan(peer.URL, managed)), append(alone, plan(atlantis.URL, unmanaged))
+	}
+	reportTimes(b, "agent", withAgent)
+	reportTimes(b, "alone", alone)
+	b.ReportMetric(milliseconds(e2e.Percentile(withAgent, 50)-e2e.Percentile(alone, 50)), "added-ms")
+	b.Log(loadAverage())
+}
+
 // BenchmarkWebhooks sends commands at a fixed rate for 10 s to two replicas on a secured cluster, each over a new
 // connection, while the replicas deliver them. Latency counts from the time at which a webhook was due.
 func BenchmarkWebhooks(b *testing.B) {
@@ -64,8 +194,8 @@ func BenchmarkWebhooks(b *testing.B) {
 	}
 }
 
-// BenchmarkMemory measures one agent that owns all pull requests, each of which Atlantis has planned. They change
-// the same project, which takes no lock.
+// BenchmarkMemory measures the agent of a busy replica that owns all pull requests, each of which Atlantis has planned.
+// They change the same project, which takes no lock.
 func BenchmarkMemory(b *testing.B) {
 	const config = `version: 3
 projects: [{dir: a, workflow: echo, repo_locks: {mode: disabled}}]
@@ -86,6 +216,7 @@ workflows: {echo: {plan: {steps: [run: echo Plan made]}}}
 				}
 				testutil.WaitFor(b, patience, func() error {
 					all, err := agent.NewAdmin(cluster.client, "").Pulls(b.Context())
+					all = inRepo(atlantistest.RepoName, all)
 					for _, p := range all {
 						if p.State == agent.StateBusy {
 							return fmt.Errorf("not finished: %+v", p)

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/lockcluster/lockcluster/agent"
 	"github.com/lockcluster/lockcluster/internal/atlantistest"
@@ -191,35 +190,4 @@ func TestRollingRestartKeepsPlans(t *testing.T) {
 	}
 	f.ExpectApplied(changes...)
 	f.expectPlanCount(len(projects))
-}
-
-// BenchmarkPlanCopy measures the time from a plan's comment until "pulls list" shows its copy.
-func BenchmarkPlanCopy(b *testing.B) {
-	for _, busy := range []bool{false, true} {
-		b.Run(fmt.Sprintf("applying=%t", busy), func(b *testing.B) {
-			f := newFleet(b, atlantistest.Options{Projects: append(numbered(b.N), "long")}).onEqualPaths()
-			f.idle = true
-			f.start("a")
-			long := f.Open("long")
-			long.Expect("1 to add")
-			f.start("b")
-			f.run("replicas", "drain", "b")
-			if busy {
-				hold := f.Hold(atlantistest.Apply, "long")
-				defer hold.Release()
-				long.Comment("atlantis apply")
-				hold.Wait()
-			}
-			var total time.Duration
-			for _, project := range numbered(b.N) {
-				pull := f.Open(project)
-				pull.Reply()
-				start := time.Now()
-				f.awaitCopy(pull)
-				total += time.Since(start)
-			}
-			b.ReportMetric(0, "ns/op")
-			b.ReportMetric(total.Seconds()/float64(b.N), "s/copy")
-		})
-	}
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lockcluster/lockcluster/agent"
 	"github.com/lockcluster/lockcluster/internal/atlantistest"
@@ -168,25 +167,4 @@ func TestQueueReportsDeadlock(t *testing.T) {
 	second.Expect("left the queue (deadlock)", "#1", "#2")
 	second.Comment("atlantis unlock")
 	f.expectTurn(first, "a", "b")
-}
-
-// BenchmarkQueueHandoff measures the time from closing the holder until the next plan's first step runs.
-func BenchmarkQueueHandoff(b *testing.B) {
-	f := queueFleet(b, atlantistest.Options{}).pair()
-	holder := f.Open("a")
-	f.expectTurn(holder, "a")
-	var total time.Duration
-	for range b.N {
-		next := f.Open("a")
-		next.Expect(position(1))
-		hold, start := f.Hold(atlantistest.Plan, "a"), time.Now()
-		holder.Close()
-		hold.Wait()
-		total += time.Since(start)
-		hold.Release()
-		f.expectTurn(next, "a")
-		holder = next
-	}
-	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(total.Seconds()/float64(b.N), "s/handoff")
 }
