@@ -178,17 +178,22 @@ chaos: test-deps ## cut, pause and kill nodes in every mode, fill their disks, d
 	LOCKCLUSTER_DAMAGES=200 $(GO) test -count=1 -timeout 60m -v -run TestDamagedNode ./cluster
 
 .PHONY: agent-chaos
-agent-chaos: test-deps ## kill, freeze and restart replicas and nodes under 20 pull requests; 10,000 unlocks through a faulty proxy
+agent-chaos: test-deps ## kill, freeze and update replicas and nodes under 20 pull requests; trace the ends of commands; 10,000 unlocks through a faulty proxy
 	@mkdir -p $(BIN)/agent-chaos # what a failed run leaves to look at
+	LOCKCLUSTER_HISTORIES=100000 $(GO) test -count=1 -timeout 60m -v -run '^TestSimulation$$' ./agent/internal/rules
 	LOCKCLUSTER_AGENT_UNLOCKS=10000 $(GO) test -count=1 -timeout 60m -v -run '^Test(ChaosUnlocks|LostQuorum|PlanAndApplyAcrossModes)' ./agent
-	LOCKCLUSTER_FULL=1 $(GO) test -count=1 -timeout 60m -v -run '^Test(Queue|RollingRestartKeepsPlans)' ./agent # with real Terraform
+	LOCKCLUSTER_FULL=1 LOCKCLUSTER_AGENT_PULLS=20 $(GO) test -count=1 -timeout 60m -v \
+	  -run '^Test(Queue|RollingRestartKeepsPlans|RollingUpdateFromRelease|EveryEndedPlanSurvives)' ./agent # with real Terraform
+	LOCKCLUSTER_AGENT_PULLS=12 LOCKCLUSTER_AGENT_COMMANDS=400 \
+	  $(GO) test -count=1 -timeout 60m -v -artifacts -outputdir $(BIN)/agent-chaos -run '^TestNoCommandEndsEarly' ./agent
 	for carry in '' 1; do LOCKCLUSTER_AGENT_CARRY=$$carry LOCKCLUSTER_AGENT_PULLS=20 LOCKCLUSTER_AGENT_COMMANDS=200 LOCKCLUSTER_AGENT_FAULTS=30 \
 	  $(GO) test -count=1 -timeout 90m -v -artifacts -outputdir $(BIN)/agent-chaos -run '^TestChaos(Kills|Rolling)' ./agent; done
 
 .PHONY: agent-bench
-agent-bench: ## measure the agent: webhooks, memory, Atlantis with 1,500 locks, plan copies and the queue
+agent-bench: ## measure the agent on busy replicas: webhooks, memory, 1,500 locks, copies, moves, the queue and replies
 	$(GO) test -timeout 60m -run '^$$' -benchtime 1x -bench '^Benchmark(Webhooks|Memory)$$' ./agent
-	$(GO) test -timeout 60m -run '^$$' -benchtime 5x -bench '^Benchmark(ManyLocks|PlanCopy|QueueHandoff)$$' ./agent
+	$(GO) test -timeout 60m -run '^$$' -benchtime 5x -bench '^BenchmarkManyLocks$$' ./agent
+	$(GO) test -timeout 60m -run '^$$' -benchtime 11x -bench '^Benchmark(CopyAndMove|QueueHandoff|Reply)$$' ./agent
 
 .PHONY: migration
 migration: test-deps ## move between two lock systems 500 times, crash at every step 20 times, depose 20 leaders (takes hours)
