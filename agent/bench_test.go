@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -204,19 +205,28 @@ workflows: {echo: {plan: {steps: [run: echo Plan made]}}}
 	for _, pulls := range []int{100, 1000} {
 		b.Run(fmt.Sprintf("pulls=%d", pulls), func(b *testing.B) {
 			cluster := startSecuredCluster(b)
-			f := cluster.fleet(b, atlantistest.Options{Files: fakeforge.Files{"atlantis.yaml": config}})
-			r := f.start("a", benchGrace)
+			f := cluster.fleet(b, atlantistest.Options{})
+			r, repos := f.start("a", benchGrace), 0
 			for b.Loop() {
 				var planning []*atlantistest.Pull
-				for range pulls {
+				for i := range pulls {
+					if i%50 == 0 { // a clone takes longer with every branch
+						repos++
+						var err error
+						if f.Repo, err = f.Forge.CreateRepo(fmt.Sprint("acme/infra", repos), fakeforge.Files{"atlantis.yaml": config}); err != nil {
+							b.Fatal(err)
+						}
+					}
 					if planning = append(planning, f.Open("a")); len(planning) == 8 {
-						planning[0].Reply()
+						if reply := planning[0].Reply(); !strings.Contains(reply, "Plan made") {
+							b.Fatal(reply)
+						}
 						planning = planning[1:]
 					}
 				}
 				testutil.WaitFor(b, patience, func() error {
 					all, err := agent.NewAdmin(cluster.client, "").Pulls(b.Context())
-					all = inRepo(atlantistest.RepoName, all)
+					all = slices.DeleteFunc(all, func(p agent.Pull) bool { return p.Repo == busyRepo })
 					for _, p := range all {
 						if p.State == agent.StateBusy {
 							return fmt.Errorf("not finished: %+v", p)
