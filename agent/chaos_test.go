@@ -99,7 +99,8 @@ func (u *developer) suffer(s strike) {
 		u.must(err)
 	}
 	_, err := u.awaitState("the failover", func(p agent.Pull) bool {
-		return s.target == "leader" || p.Owner != "" && p.Owner != victim.Name && (atRest(p) || u.plannedAfter(comments))
+		// With a copy, the successor can apply, merge and forget it without a moment of rest.
+		return s.target == "leader" || u.pull.Merged() || p.Owner != "" && p.Owner != victim.Name && (atRest(p) || u.plannedAfter(comments))
 	})
 	u.must(err)
 	if s.target == "agent" && u.plannedAfter(comments) { // its last renewal was at most one interval before the fault
