@@ -119,6 +119,8 @@ func (p *Pull) begin(cmd ledger.Command) {
 	}
 	if is(forge.Cancel, ledger.NameClose)(cmd) { // jobsMax does not hold these back
 		p.flight.jobs = slices.DeleteFunc(p.flight.jobs, func(j job) bool { return j.Name == cmd.Name })
+	} else {
+		p.flight.stop.order = 0 // its processes look like those of the interrupted plan
 	}
 	p.Phase, p.flight.jobs = Running, append(p.flight.jobs, job{Command: cmd})
 }

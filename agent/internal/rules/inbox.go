@@ -134,7 +134,7 @@ func (p *Pull) objection(requested uint64) string {
 		return textApplyUnknown + ". " + p.planAgain()
 	case len(s.Todo) > 0:
 		return "the pull request is being planned again. Review the new plan, then apply it"
-	case p.flight.owes(changesPlans):
+	case p.flight.owes(changesPlans) || p.doomed():
 		return "an earlier command may still be running. Repeat it when that has ended"
 	case s.NeedsPlan != "":
 		return s.NeedsPlan + ". " + p.planAgain()

@@ -373,6 +373,18 @@ func TestInterruptBeforeAPushSignalsEachProject(t *testing.T) {
 	s.expect(p, "signal plan", "signal plan", "~an operator interrupted", "plan x@2", "plan y@2")
 }
 
+// While its end is unproven, an interrupt signals no later command, and a resume permits no apply.
+func TestUnfinishedInterruptHitsNoLaterCommand(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	p.comment("plan", script{ending: forgeError, forge: 10 * time.Minute})
+	s.run(time.Second)
+	p.order(ledger.OrderInterrupt, p.state.Generation)
+	p.resume()
+	s.say(p, "apply", "unlock")
+	s.expect(p, "~apply was refused", "unlock", "~an operator interrupted")
+}
+
 func TestCommentOnAClosedPullRequestKeepsNoLock(t *testing.T) {
 	s := busy(t)
 	p := s.planned("x")
