@@ -21,6 +21,7 @@ const (
 	textApplyUnknown = "an apply was interrupted when its replica failed, and its outcome is unknown. Check the infrastructure and Terraform's state lock"
 	textInterrupted  = "an operator interrupted the plan, so the plans were discarded"
 	textWriteFailed  = "the result of a command could not be stored in time, so the plans were discarded"
+	textReplayCut    = "not all plan commands could be repeated, so the plans were discarded"
 	textFalseCheck   = "Do not merge on a check that reports 0/0 projects applied"
 	textTurn         = "its turn in the queue has come"
 )

@@ -36,6 +36,9 @@ func (s Stored) apply(p *Pull) {
 	case writer != nil:
 		p.attribute(writer, s)
 	case f.owes(isPlan):
+		if p.hasTodo() {
+			f.discard = textReplayCut
+		}
 		p.loseTrack()
 		p.State.PlannedAt, p.State.NeedsPlan = max(p.State.PlannedAt, s.Index), ""
 	}
@@ -121,6 +124,9 @@ func (p *Pull) land(s Status) {
 	if f.doubted && unrecorded && f.discard == "" {
 		f.discard = textWriteFailed
 	}
+	if f.discard == "" && slices.ContainsFunc(f.jobs, func(j job) bool { return j.leftOlderPlan(s) }) {
+		f.discard = textReplayCut
+	}
 	if f.discard != "" && !p.State.Closed {
 		p.reportDiscarded(f.discard)
 		p.do(Discard{})
@@ -137,6 +143,12 @@ func (j job) leftNoResult(s Status) bool {
 		return slices.ContainsFunc(selected(j.Command, s.Projects), ledger.HasPlan)
 	}
 	return is(forge.Plan, forge.Apply, ledger.NameRequest)(j.Command)
+}
+
+// leftOlderPlan reports whether a repeated plan has failed to replace one, which an older command may have made. See
+// [supersede].
+func (j job) leftOlderPlan(s Status) bool {
+	return isOwn(j.Command) && j.Targeted() && j.leftNoResult(s) && slices.ContainsFunc(selected(j.Command, s.Projects), ledger.HasPlan)
 }
 
 func (p *Pull) rest(s Status) {

@@ -118,6 +118,30 @@ func TestUnrecordedResultRevivesNoOlderCommand(t *testing.T) {
 	s.expect(p, "plan y@2", "~planning again", "plan y@2")
 }
 
+// A repeated full plan overwrites a newer targeted one, which must follow. If it cannot, the old arguments do not stay.
+func TestUnfinishedReplayDiscardsThePlans(t *testing.T) {
+	for name, disturb := range map[string]func(scenario, *pull){
+		"no result": func(s scenario, _ *pull) { s.usual.ending = forgeError },
+		"overlap": func(s scenario, p *pull) {
+			p.comment("plan", script{ending: forgeError, forge: time.Minute})
+			s.say(p, "plan -d x")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := busy(t)
+			p := s.planned("x", "y")
+			s.loseFiles()
+			s.say(p, "plan -d y -- -target=one")
+			s.await(p, "plan x@1")
+			disturb(s, p)
+			s.settle(p)
+			if last := p.journal[len(p.journal)-1]; !strings.Contains(last, "the plans were discarded") {
+				t.Errorf("ended with %q", last)
+			}
+		})
+	}
+}
+
 func TestQueueRepeatsTheRefusedCommand(t *testing.T) {
 	s := busy(t, withoutAutoplan)
 	holder, p := s.planned("s"), s.open("s", "t")
