@@ -92,7 +92,7 @@ func (f *Forge) githubRoutes(mux *http.ServeMux) {
 		}
 		return files, nil
 	})
-	route("POST", "/issues/{number}/comments", call.reply)
+	mux.HandleFunc("POST "+repo+"/issues/{number}/comments", f.serveComment)
 	route("PUT", "/pulls/{number}/merge", func(c call) (any, error) { return object{"merged": true}, c.merge() })
 }
 
@@ -139,13 +139,15 @@ func (f *Forge) api(serve func(call) (any, error)) http.HandlerFunc {
 			c.pull = c.repo.pulls[number-1]
 		}
 		if c.repo == nil || c.pull == nil && r.PathValue("number") != "" {
-			respond(w, http.StatusNotFound, object{"message": "Not Found"})
+			refuse(w, http.StatusNotFound)
 			return
 		}
-		if c.pull != nil && c.pull.failRead && r.Method == http.MethodGet {
-			c.pull.failRead = false
-			respond(w, http.StatusBadGateway, object{"message": "Bad Gateway"})
-			return
+		if c.pull != nil && r.Method == http.MethodGet {
+			failure := c.pull.read(r)
+			if failure != 0 {
+				refuse(w, failure)
+				return
+			}
 		}
 		response, err := serve(c)
 		if err != nil {

@@ -45,7 +45,8 @@ type Forge struct {
 	server  *http.Server
 	running sync.WaitGroup
 
-	statusDelay atomic.Int64 // a [time.Duration]
+	statusDelay  atomic.Int64 // a [time.Duration]
+	heldComments atomic.Int64
 
 	mu         sync.Mutex // guards what follows, and all repositories and pull requests
 	closed     bool
@@ -53,6 +54,9 @@ type Forge struct {
 	webhook    string
 	deliveries []Delivery
 	comments   int // the last comment id
+
+	commentFailure int           // an HTTP status, or 0
+	commentGate    chan struct{} // closed by the release; nil: never held
 }
 
 // Start starts a GitHub that keeps its repositories and its certificate in dir, an absolute path.

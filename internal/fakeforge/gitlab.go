@@ -65,15 +65,16 @@ func (f *Forge) gitlabRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /api/v4/version", func(w http.ResponseWriter, _ *http.Request) {
 		respond(w, http.StatusOK, object{"version": "17.0.0"})
 	})
+	const project = "/api/v4/projects/{project}"
 	route := func(method, path string, serve func(call) (response any, err error)) {
-		mux.Handle(method+" /api/v4/projects/{project}"+path, f.api(serve))
+		mux.Handle(method+" "+project+path, f.api(serve))
 	}
 	fixed := func(response any) func(call) (any, error) { return func(call) (any, error) { return response, nil } }
 	route("GET", "", func(c call) (any, error) { return c.repo.project(), nil })
 	// Without a pipeline, Atlantis waits 2 s before every commit status.
 	route("GET", "/repository/commits/{commit}", fixed(object{"last_pipeline": object{"id": 1}}))
 	route("GET", "/repository/commits/{commit}/statuses", fixed([]object{}))
-	route("POST", "/statuses/{commit}", fixed(object{}))
+	mux.HandleFunc("POST "+project+"/statuses/{commit}", f.serveStatus)
 	route("GET", "/merge_requests/{number}", func(c call) (any, error) { return c.pull.mergeRequest(), nil })
 	route("GET", "/merge_requests/{number}/approvals", fixed(object{"approvals_left": 1}))
 	route("GET", "/merge_requests/{number}/diffs", func(c call) (any, error) {
@@ -83,7 +84,7 @@ func (f *Forge) gitlabRoutes(mux *http.ServeMux) {
 		}
 		return diffs, nil
 	})
-	route("POST", "/merge_requests/{number}/notes", call.reply)
+	mux.HandleFunc("POST "+project+"/merge_requests/{number}/notes", f.serveComment)
 	route("POST", "/merge_requests/{number}/notes/{id}/award_emoji", fixed(object{}))
 	route("PUT", "/merge_requests/{number}/merge", func(c call) (any, error) {
 		err := c.merge()

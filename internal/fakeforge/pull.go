@@ -15,7 +15,10 @@ type Pull struct {
 	comments       []Comment
 	labels         []string
 	closed, merged bool
-	failRead       bool
+
+	failNextRead bool
+	readFailure  int // an HTTP status, or 0
+	agentReads   int
 }
 
 // Comment is a comment on a pull request.
@@ -105,12 +108,6 @@ func (p *Pull) Reopen() Event {
 func (p *Pull) Label(name string) {
 	defer p.lock()()
 	p.labels = append(p.labels, name)
-}
-
-// FailNextRead makes the API answer the next GET request for the pull request with 502.
-func (p *Pull) FailNextRead() {
-	defer p.lock()()
-	p.failRead = true
 }
 
 // Merge merges the pull request into the base branch. Its side wins a conflict.

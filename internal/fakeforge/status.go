@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// CommitStatus is a check on a commit, such as atlantis/apply. Only the GitHub fake records them.
+// CommitStatus is a check on a commit, such as atlantis/apply.
 type CommitStatus struct {
 	Context, State, Description string
+	Time                        time.Time // when the forge accepted it
 
 	commit string
 }
 
-// DelayStatuses makes GitHub take that long to accept each commit status.
+// DelayStatuses makes the forge take that long to accept each commit status.
 func (f *Forge) DelayStatuses(d time.Duration) { f.statusDelay.Store(int64(d)) }
 
 func (f *Forge) serveStatus(w http.ResponseWriter, r *http.Request) {
@@ -23,7 +24,7 @@ func (f *Forge) serveStatus(w http.ResponseWriter, r *http.Request) {
 
 // setStatus adds the commit status in the request's body.
 func (c call) setStatus() error {
-	status := CommitStatus{commit: c.commit}
+	status := CommitStatus{Time: time.Now(), commit: c.commit}
 	if err := json.Unmarshal(c.body, &status); err != nil {
 		return err
 	}
@@ -31,13 +32,22 @@ func (c call) setStatus() error {
 	return nil
 }
 
-// Status returns the head commit's latest status with that context, or the zero value.
-func (p *Pull) Status(context string) (latest CommitStatus) {
+// Statuses returns the head commit's statuses with that context, oldest first.
+func (p *Pull) Statuses(context string) (history []CommitStatus) {
 	defer p.lock()()
 	for _, status := range p.Repo.statuses {
 		if status.commit == p.head && status.Context == context {
-			latest = status
+			history = append(history, status)
 		}
 	}
-	return latest
+	return history
+}
+
+// Status returns the last of [Pull.Statuses], or the zero value.
+func (p *Pull) Status(context string) CommitStatus {
+	history := p.Statuses(context)
+	if len(history) == 0 {
+		return CommitStatus{}
+	}
+	return history[len(history)-1]
 }
