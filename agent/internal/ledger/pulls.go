@@ -24,7 +24,7 @@ func (s *Store) Release(ctx context.Context, f Fence, to string) error {
 	return s.fenced(ctx, f, s.put(ownerPrefix+f.Pull.Key(), encode(Owner{Name: to})))
 }
 
-// Forget gives up an ownership and deletes the state.
+// Forget gives up an ownership and deletes the state. The history stays.
 func (s *Store) Forget(ctx context.Context, f Fence) error {
 	return s.fenced(ctx, f, s.remove(ownerPrefix+f.Pull.Key()), s.remove(statePrefix+f.Pull.Key()))
 }
@@ -70,18 +70,22 @@ func (s *Store) States(ctx context.Context) (states map[PullID]State, unreadable
 	return states, unreadable, nil
 }
 
-// Save stores the state and removes the entries from the inbox, atomically. It returns the log index.
+// Save stores the state and its new events and removes the entries from the inbox, atomically. It returns the log index.
 // After an error it may be called again. An earlier attempt that arrives late has no effect.
 func (s *Store) Save(ctx context.Context, f Fence, state *State, done ...Entry) (uint64, error) {
 	key := statePrefix + f.Pull.Key()
-	requests := []lockcluster.Request{s.put(key, encode(state))}
+	requests, err := s.historyWrites(ctx, f.Pull, &state.history)
+	if err != nil {
+		return 0, err
+	}
+	requests = append(requests, s.put(key, encode(state)))
 	for _, e := range done {
 		requests = append(requests, s.dequeue(e)...)
 	}
 	for {
 		index, err := s.commit(ctx, append(f.conditions(), unchanged(key, state.revision)), requests...)
 		if err == nil {
-			state.revision = index
+			state.revision, state.history.unsaved = index, false
 		}
 		if !errors.Is(err, errConflict) {
 			return index, err

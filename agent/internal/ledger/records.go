@@ -180,6 +180,7 @@ type State struct {
 	OperatorPriority lockcluster.Priority `json:",omitempty"`
 
 	revision uint64
+	history  history
 }
 
 // Applying reports whether a command that changes infrastructure or Terraform state may be running.
