@@ -2,6 +2,7 @@ package atlantistest
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/lockcluster/lockcluster/internal/fakeforge"
@@ -17,13 +18,13 @@ type Pull struct {
 
 	rig      *Rig
 	versions map[string]string // of each changed project, at the head commit
-	read     int               // the id of the last reply that was returned
+	read     map[int]bool      // the ids of the replies that were returned
 }
 
 // Open opens a pull request that changes projects. Atlantis plans them by itself.
 func (r *Rig) Open(projects ...string) *Pull {
 	r.t.Helper()
-	p := &Pull{rig: r, versions: map[string]string{}}
+	p := &Pull{rig: r, versions: map[string]string{}, read: map[int]bool{}}
 	pull, event, err := r.Repo.Open(p.edit(projects))
 	r.check(err)
 	p.Number, p.Forge = pull.Number, pull
@@ -82,35 +83,55 @@ func (p *Pull) send(event fakeforge.Event) *Pull {
 	return p
 }
 
-// Reply waits for Atlantis's next comment and returns it. Atlantis comments before it stores the
-// pull status, so the command may still be running.
-func (p *Pull) Reply() string {
+// NoticeHeading starts each comment that an agent posts itself.
+const NoticeHeading = "**lockcluster**\n\n"
+
+// Unread returns the replies of Atlantis and the agents that no other method has returned, oldest first.
+func (p *Pull) Unread() []fakeforge.Comment {
+	return slices.DeleteFunc(p.Forge.Comments(), func(c fakeforge.Comment) bool { return c.Author != fakeforge.Bot || p.read[c.ID] })
+}
+
+// next waits for an unread reply with that prefix, and fails the test unless the oldest one contains all texts.
+func (p *Pull) next(prefix string, texts ...string) (reply string) {
 	p.rig.t.Helper()
-	var body string
 	testutil.WaitFor(p.rig.t, patience, func() error {
-		for _, c := range p.Forge.Comments() {
-			if c.Author == fakeforge.Bot && c.ID > p.read {
-				body, p.read = c.Body, c.ID
+		for _, c := range p.Unread() {
+			if strings.HasPrefix(c.Body, prefix) {
+				reply, p.read[c.ID] = c.Body, true
 				return nil
 			}
 		}
 		return fmt.Errorf("no new reply on #%d", p.Number)
 	})
-	return body
+	for _, text := range texts {
+		if !strings.Contains(reply, text) {
+			p.rig.t.Fatalf("the reply on #%d lacks %q:\n%s", p.Number, text, reply)
+		}
+	}
+	return reply
+}
+
+// Reply waits for the next comment of Atlantis or an agent, and returns it. Atlantis comments before
+// it stores the pull status, so the command may still be running.
+func (p *Pull) Reply() string {
+	p.rig.t.Helper()
+	return p.next("")
 }
 
 // Expect waits for the next reply and for [Rig.WaitIdle], and returns the reply. It fails the test
 // unless the reply contains all texts.
 func (p *Pull) Expect(texts ...string) string {
 	p.rig.t.Helper()
-	reply := p.Reply()
-	for _, text := range texts {
-		if !strings.Contains(reply, text) {
-			p.rig.t.Fatalf("the reply on #%d lacks %q:\n%s", p.Number, text, reply)
-		}
-	}
+	reply := p.next("", texts...)
 	p.rig.WaitIdle()
 	return reply
+}
+
+// ExpectNotice waits for an agent's next comment, which must contain all texts, and returns it. Agents
+// post in the background, so comments of Atlantis may overtake it; those stay unread.
+func (p *Pull) ExpectNotice(texts ...string) string {
+	p.rig.t.Helper()
+	return p.next(NoticeHeading, texts...)
 }
 
 // SkipTo reads replies until one contains the text, and waits for [Rig.WaitIdle].

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // fromAgent distinguishes the agent's requests from those of Atlantis, which uses the same token.
@@ -42,45 +43,64 @@ func (p *Pull) read(r *http.Request) (failure int) {
 }
 
 // RefuseAgentComments makes the API answer the agents' comments with an HTTP status; 0 ends that.
-func (f *Forge) RefuseAgentComments(status int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.commentFailure = status
+func (f *Forge) RefuseAgentComments(status int) { f.commentFailure.Store(int64(status)) }
+
+// Hold leaves requests unanswered until its release. One whose client has given up has no effect.
+type Hold struct {
+	Release func()
+
+	released <-chan struct{}
+	reached  atomic.Bool
 }
 
-// HoldAgentComments leaves the agents' comments unanswered until the release. One whose client has given up is dropped.
-func (f *Forge) HoldAgentComments() (release func()) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	gate := make(chan struct{})
-	f.commentGate = gate
-	return sync.OnceFunc(func() { close(gate) })
+func newHold() *Hold {
+	released := make(chan struct{})
+	return &Hold{Release: sync.OnceFunc(func() { close(released) }), released: released}
 }
 
-// HeldComments returns the number of comments that are waiting for the release of [Forge.HoldAgentComments].
-func (f *Forge) HeldComments() int { return int(f.heldComments.Load()) }
+// Reached reports whether a request has been held.
+func (h *Hold) Reached() bool { return h.reached.Load() }
 
-func (f *Forge) serveComment(w http.ResponseWriter, r *http.Request) {
-	f.mu.Lock()
-	failure, gate := f.commentFailure, f.commentGate
-	f.mu.Unlock()
-	if fromAgent(r) && failure != 0 {
-		refuse(w, failure)
-		return
-	}
-	if fromAgent(r) && gate != nil {
+// serve passes a request on after the release. A nil Hold holds nothing.
+func (h *Hold) serve(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	if h != nil {
 		// The server detects a closed connection only after the body has been read.
 		body, _ := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		f.heldComments.Add(1)
-		defer f.heldComments.Add(-1)
+		h.reached.Store(true)
 		select {
-		case <-gate:
+		case <-h.released:
 		case <-r.Context().Done():
 			return
 		}
 	}
-	f.api(call.reply).ServeHTTP(w, r)
+	next.ServeHTTP(w, r)
+}
+
+// HoldAgentComments holds the agents' comments.
+func (f *Forge) HoldAgentComments() *Hold {
+	h := newHold()
+	f.commentHold.Store(h)
+	return h
+}
+
+// HoldStatuses holds all commit statuses.
+func (f *Forge) HoldStatuses() *Hold {
+	h := newHold()
+	f.statusHold.Store(h)
+	return h
+}
+
+func (f *Forge) serveComment(w http.ResponseWriter, r *http.Request) {
+	add, failure := f.api(call.reply), int(f.commentFailure.Load())
+	switch {
+	case !fromAgent(r):
+		add(w, r)
+	case failure != 0:
+		refuse(w, failure)
+	default:
+		f.commentHold.Load().serve(w, r, add)
+	}
 }
 
 func refuse(w http.ResponseWriter, status int) {

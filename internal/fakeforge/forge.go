@@ -45,8 +45,9 @@ type Forge struct {
 	server  *http.Server
 	running sync.WaitGroup
 
-	statusDelay  atomic.Int64 // a [time.Duration]
-	heldComments atomic.Int64
+	statusDelay             atomic.Int64 // a [time.Duration]
+	commentFailure          atomic.Int64 // an HTTP status, or 0
+	statusHold, commentHold atomic.Pointer[Hold]
 
 	mu         sync.Mutex // guards what follows, and all repositories and pull requests
 	closed     bool
@@ -54,9 +55,6 @@ type Forge struct {
 	webhook    string
 	deliveries []Delivery
 	comments   int // the last comment id
-
-	commentFailure int           // an HTTP status, or 0
-	commentGate    chan struct{} // closed by the release; nil: never held
 }
 
 // Start starts a GitHub that keeps its repositories and its certificate in dir, an absolute path.

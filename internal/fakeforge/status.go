@@ -19,7 +19,7 @@ func (f *Forge) DelayStatuses(d time.Duration) { f.statusDelay.Store(int64(d)) }
 
 func (f *Forge) serveStatus(w http.ResponseWriter, r *http.Request) {
 	time.Sleep(time.Duration(f.statusDelay.Load()))
-	f.api(func(c call) (any, error) { return object{}, c.setStatus() }).ServeHTTP(w, r)
+	f.statusHold.Load().serve(w, r, f.api(func(c call) (any, error) { return object{}, c.setStatus() }))
 }
 
 // setStatus adds the commit status in the request's body.
