@@ -12,7 +12,10 @@ import (
 	"strings"
 
 	"github.com/lockcluster/lockcluster/agent/internal/forge"
+	"github.com/lockcluster/lockcluster/agent/internal/vcs"
 )
+
+const bitbucketCloudURL = "https://api.bitbucket.org"
 
 // Settings are those of Atlantis's settings that concern the agent. They include secrets.
 type Settings struct {
@@ -29,6 +32,7 @@ type Settings struct {
 	RegexpCommands       bool   // --enable-regexp-cmd
 	PolicyChecks         bool   // --enable-policy-checks
 	Forges               forge.Accounts
+	VCS                  vcs.Config
 
 	logins []login
 }
@@ -55,6 +59,7 @@ func ReadSettings(command, environ []string) (Settings, error) {
 		PolicyChecks:   src.boolean("enable-policy-checks"),
 	}
 	s.Forges, s.logins = src.forges()
+	s.VCS = src.vcs(s.Forges)
 	if dir := src.get("share-plan-dir"); dir != "" && src.directory(dir) != s.DataDir {
 		s.PlanDir = src.directory(dir)
 	}
@@ -114,7 +119,7 @@ func (s *sources) forges() (forge.Accounts, []login) {
 		GitHub:    account("gh", "-webhook-secret", "-hostname", "github.com"),
 		GitLab:    account("gitlab", "-webhook-secret", "-hostname", "gitlab.com"),
 		Gitea:     account("gitea", "-webhook-secret", "-base-url", "https://gitea.com"),
-		Bitbucket: account("bitbucket", "-webhook-secret", "-base-url", "https://api.bitbucket.org"),
+		Bitbucket: account("bitbucket", "-webhook-secret", "-base-url", bitbucketCloudURL),
 		Azure:     account("azuredevops", "-webhook-password", "-hostname", "dev.azure.com"),
 	}
 	if accounts.Azure != nil {

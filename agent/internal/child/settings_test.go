@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/lockcluster/lockcluster/agent/internal/forge"
+	"github.com/lockcluster/lockcluster/agent/internal/vcs"
 )
 
 func check(t *testing.T, err error) {
@@ -31,6 +32,7 @@ func TestSettingsDefaults(t *testing.T) {
 	})
 	check(t, err)
 	want := Settings{DataDir: "/home/a/.atlantis", Executable: "atlantis", Forges: forge.Accounts{GitHub: &forge.Account{BaseURL: "github.com"}}}
+	want.VCS = vcs.Config{StatusName: "atlantis", Accounts: []vcs.Account{{Forge: forge.GitHub, Address: "github.com", App: vcs.App{ID: 7}}}}
 	if !reflect.DeepEqual(got, want) {
 		t.Fatalf("got %+v, want %+v", got, want)
 	}
@@ -56,6 +58,9 @@ func TestSettingsPrecedence(t *testing.T) {
 				GitLab: &forge.Account{User: "bot", Secret: "s=1", BaseURL: "gitlab.com"},
 				Azure:  &forge.Account{User: "az", Secret: "p", BaseURL: "dev.azure.com", BasicUser: "u"},
 			},
+			VCS: vcs.Config{StatusName: "atlantis", Accounts: []vcs.Account{
+				{Forge: forge.GitLab, Address: "gitlab.com", User: "bot"}, {Forge: forge.Azure, Address: "dev.azure.com", User: "az"},
+			}},
 			logins: []login{{host: "gitlab.com", user: "bot"}, {host: "dev.azure.com", user: "az"}},
 		}
 		if !reflect.DeepEqual(got, want) {
