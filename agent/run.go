@@ -27,6 +27,7 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/owner"
 	"github.com/lockcluster/lockcluster/agent/internal/peer"
+	"github.com/lockcluster/lockcluster/agent/internal/vcs"
 	"github.com/lockcluster/lockcluster/agent/internal/web"
 )
 
@@ -131,9 +132,10 @@ func (r *replica) start(ctx, alive context.Context, store *ledger.Store, disk *c
 	}); err != nil {
 		return err
 	}
+	r.settings.VCS.URL = cmp.Or(r.settings.VCS.URL, r.defaultURL())
 	r.manager = owner.New(owner.Config{
 		Store: store, Mirror: mirror, Self: self, Grace: r.Grace, Disk: disk, Settings: r.settings, Metrics: owner.NewMetrics(r.registry), Log: r.Log,
-		Carrier: carry.New(r.archives, self, mirror, r.peers), PriorityLabels: r.PriorityLabels,
+		Carrier: carry.New(r.archives, self, mirror, r.peers), PriorityLabels: r.PriorityLabels, VCS: vcs.New(r.settings.VCS, r.registry),
 	})
 	version, err := r.startAtlantis(ctx, alive)
 	if err != nil {

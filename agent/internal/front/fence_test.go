@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/rules"
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/internal/e2e"
 	"github.com/lockcluster/lockcluster/internal/testutil"
@@ -62,6 +63,8 @@ func (o pausedOwner) Fence() ledger.Fence         { return o.fence }
 func (o pausedOwner) Owned(ledger.PullID) Pull    { return o }
 func (pausedOwner) Queueing(context.Context) bool { return false }
 func (pausedOwner) Probing() []ledger.PullID      { return nil }
+
+func (pausedOwner) Concealment(ledger.PullID) rules.Concealment { return rules.ConcealUnapplied }
 
 func startFront(t *testing.T, store *ledger.Store, owners Owners) *redis.Client {
 	t.Helper()
@@ -121,6 +124,7 @@ func TestFormerOwnerIsFenced(t *testing.T) {
 		}
 	}
 	fenced("SET of the status", setStatus(compat.Applied))
+	must(t, setStatus(compat.PlanErrored)) // concealed, and not stored either
 	fenced("GET of the status", atlantis.Get(ctx, id.Key()).Err())
 	fenced("DEL of the status", atlantis.Del(ctx, id.Key()).Err())
 	fenced("SET of a lock", setLock("z"))

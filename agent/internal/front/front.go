@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/rules"
 )
 
 // connectionsMax is far above go-redis's pool of ten connections per CPU.
@@ -27,13 +28,15 @@ type Owners interface {
 	Queueing(ctx context.Context) bool
 	// Probing returns the pull requests that need a call of [Pull.Unlocked].
 	Probing() []ledger.PullID
+	// Concealment also applies to the commands of a former ownership.
+	Concealment(id ledger.PullID) rules.Concealment
 }
 
 // Pull is one ownership of a pull request.
 type Pull interface {
 	Fence() ledger.Fence
-	// Reading is called for each GET of the status. An error is passed to Atlantis.
-	Reading() error
+	// Reading is called for each GET of the status.
+	Reading()
 	// ReadFailed is called when the cluster has not answered such a GET, before Atlantis is told.
 	ReadFailed()
 	// Writing is called before each write, and done when it is committed or abandoned.
@@ -54,7 +57,7 @@ type Stored struct {
 	Index   uint64 // log index just before the write
 	// Released has the key texts of the locks that the command released and did not take again.
 	Released []string
-	// Discarded is set if Atlantis was told that the write or the preceding read failed. It has then skipped
+	// Discarded is set if the write was late or the preceding read failed. Atlantis may then have skipped
 	// steps such as the policy check, so all plans were discarded.
 	Discarded bool
 }
@@ -114,7 +117,7 @@ func (f *Front) Backlog() int { return f.backlog.size() }
 type unowned struct{}
 
 func (unowned) Fence() ledger.Fence { return ledger.Fence{} }
-func (unowned) Reading() error      { return nil }
+func (unowned) Reading()            {}
 func (unowned) ReadFailed()         {}
 func (unowned) Writing() func()     { return func() {} }
 func (unowned) Stored(Stored)       {}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/rules"
+	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/internal/pullstatus"
 )
 
@@ -24,9 +26,7 @@ func (k pullStatus) get(ctx context.Context) (reply, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := p.Reading(); err != nil {
-		return nil, err
-	}
+	p.Reading()
 	shown, err := k.read(ctx, p.Fence())
 	if err != nil {
 		p.ReadFailed()
@@ -52,9 +52,27 @@ func (k pullStatus) read(ctx context.Context, fence ledger.Fence) ([]byte, error
 	return status.Shown(), nil
 }
 
-// set stores a status. Atlantis takes a failed read for an empty status, and after a failed write it skips the policy
-// check. In both cases the results are kept, but no plan stays applicable, and the error prevents an automerge.
+// set conceals the errors after which Atlantis would pass its checks. The write is still retried, fenced or discarded.
 func (k pullStatus) set(ctx context.Context, written []byte) error {
+	err := k.store(ctx, written)
+	if err == nil || k.id.Number <= 0 {
+		return err
+	}
+	concealment := rules.ConcealUnapplied
+	if k.Owners != nil {
+		concealment = k.Owners.Concealment(k.id)
+	}
+	status, _ := compat.DecodePullStatus(written) // an unreadable one has no project
+	if !concealment.Covers(status.Projects) {
+		return err
+	}
+	k.Log.Warn("acknowledged a status that is not stored as written: its plans cannot be applied", "key", k.id.Key(), "error", err)
+	return nil
+}
+
+// store writes a status. Atlantis takes a failed read for an empty status, and after a failed write it skips the policy
+// check. In both cases the results are kept, but no plan stays applicable, and the error prevents an automerge.
+func (k pullStatus) store(ctx context.Context, written []byte) error {
 	p, err := k.pull(k.id)
 	if err != nil {
 		return err

@@ -116,8 +116,9 @@ type Command struct {
 	Received uint64 `json:",omitempty"` // log index of its webhook
 	Pushed   bool   `json:",omitempty"` // it is the plan that may follow a push
 	// Why is set if the agent issues the command by itself, and gives the reason.
-	Why   string `json:",omitempty"`
-	Tries int    `json:",omitempty"` // takeovers that have interrupted it
+	Why     string    `json:",omitempty"`
+	Tries   int       `json:",omitempty"` // takeovers that have interrupted it
+	Started time.Time `json:",omitzero"`  // of its latest delivery
 }
 
 // Names for the commands that are no comments.
@@ -136,11 +137,28 @@ func (c Command) Label() string {
 	return c.Name
 }
 
+// Summary returns the label with the selection of projects, and no other argument.
+func (c Command) Summary() string {
+	summary := c.Label()
+	if c.Targeted() {
+		selection := forge.Command{Name: c.Name, Dir: c.Dir, Workspace: c.Workspace, Project: c.Project}
+		summary = strings.TrimPrefix(selection.Comment(""), forge.DefaultExecutable+" ")
+	}
+	if len(c.Extra) > 0 {
+		summary += " -- ..."
+	}
+	return summary
+}
+
 // Notice is a text for the pull request that has not been posted yet.
 type Notice struct {
 	Text string
-	User string `json:",omitempty"` // if set, the text explains why this user's apply failed
+	User string    `json:",omitempty"` // if set, the text explains why this user's apply failed
+	At   time.Time `json:",omitzero"`  // zero: stored by an agent that does not quote users' text
 }
+
+// OrderVerify adds the checks in Argument, separated by commas, to [State.Suspect].
+const OrderVerify Order = "verify"
 
 // Seal names an archive of a pull request's files.
 type Seal struct {
@@ -162,7 +180,9 @@ type State struct {
 	Finishing  []string  `json:",omitempty"` // labels of the other commands that have not ended; a successor ignores them
 	Todo       []Command `json:",omitempty"` // to be issued by the agent
 	Notices    []Notice  `json:",omitempty"`
-	Posting    Notice    `json:",omitzero"` // given to Atlantis, which may not have posted it yet
+	Posting    Notice    `json:",omitzero"`  // only read: an agent of level 0 has given it to Atlantis
+	Suspect    []string  `json:",omitempty"` // checks that may pass or be pending wrongly
+	Announced  uint64    `json:",omitempty"` // log index of the latest webhook whose wait has a notice
 	// PlannedAt is a log index: nobody who requested an apply up to it can have read the current plan.
 	PlannedAt   uint64 `json:",omitempty"`
 	FailedAt    uint64 `json:",omitempty"` // equals PlannedAt if a failed command has raised that, not a plan

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strings"
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/child"
@@ -65,23 +64,8 @@ func (p *pull) send(ctx context.Context, e rules.Send) (rules.Event, error) {
 	case e.Command.Why != "":
 		p.m.Metrics.replans.Inc()
 		p.log.Info("issued a command", "command", e.Command.Name, "user", e.Command.User, "reason", e.Command.Why)
-	case p.rules.State.Posting.Text != "":
-		p.log.Info("posting a notice", "text", p.rules.State.Posting.Text)
 	}
 	return rules.Answered{Entry: e.Entry, Answer: answer}, nil
-}
-
-// post sends a text as one word of a comment.
-func (p *pull) post(ctx context.Context, text string) error {
-	word := "'" + strings.Join(strings.Fields(strings.ReplaceAll(text, "'", " ")), " ") + ".'"
-	w, err := p.rules.State.Template.Comment("lockcluster", p.m.Settings.Executable+" "+word)
-	if err != nil {
-		p.log.Warn("cannot post a notice", "text", text, "error", err)
-		return nil
-	}
-	p.log.Info("posting a notice", "text", text)
-	_, err = p.deliver(ctx, w)
-	return err
 }
 
 func (p *pull) deliver(ctx context.Context, w forge.Webhook) (rules.Answer, error) {

@@ -79,7 +79,11 @@ func (p *pull) perform(ctx context.Context, effect rules.Effect) (_ rules.Event,
 	case rules.Send:
 		return p.send(ctx, e)
 	case rules.Post:
-		err = p.post(ctx, e.Text)
+		p.startPost(ctx, e.Notice)
+	case rules.FailChecks:
+		p.startFailing(ctx, e.Checks)
+	case rules.StopFailing:
+		p.stopFailing()
 	case rules.Admit:
 		p.admit(e.Refusal)
 	case rules.Signal:

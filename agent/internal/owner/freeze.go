@@ -65,7 +65,7 @@ func workspacesOf(cmd forge.Command, status ledger.Status) (workspaces []string)
 
 func freezeObjection(freezes []lockcluster.Maintenance, workspaces []string) (why string) {
 	for _, f := range freezes {
-		text := fmt.Sprintf("%s froze %s at %s UTC: %s", f.Actor, f.Scope(), f.Since.UTC().Format(time.DateTime), f.Reason)
+		text := fmt.Sprintf("%s froze %s at %s UTC: %s", forge.Literal(f.Actor), forge.Literal(f.Scope()), f.Since.UTC().Format(time.DateTime), forge.Literal(f.Reason))
 		if f.Workspace == "" || slices.Contains(workspaces, f.Workspace) {
 			return text
 		}

@@ -1,7 +1,6 @@
 package owner
 
 import (
-	"errors"
 	"time"
 
 	"github.com/lockcluster/lockcluster/agent/internal/front"
@@ -28,17 +27,20 @@ func (m *Manager) Probing() (ids []ledger.PullID) {
 	return ids
 }
 
+// Concealment implements [front.Owners].
+func (m *Manager) Concealment(id ledger.PullID) rules.Concealment {
+	if p := m.find(id); p != nil {
+		return p.gate.Load().Conceals
+	}
+	return rules.ConcealUnapplied
+}
+
 // Fence implements [front.Pull].
 func (p *pull) Fence() ledger.Fence { return p.rules.Fence }
 
 // Reading implements [front.Pull].
-func (p *pull) Reading() error {
+func (p *pull) Reading() {
 	p.m.atlantis.record(func(c *rules.Census) { c.Read(p.id, time.Now()) })
-	if refusal := p.gate.Load().Refusal; refusal != "" {
-		p.observe(rules.RefusalRead{})
-		return errors.New(refusal)
-	}
-	return nil
 }
 
 // ReadFailed implements [front.Pull].

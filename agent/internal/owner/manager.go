@@ -17,6 +17,7 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/child"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/rules"
+	"github.com/lockcluster/lockcluster/agent/internal/vcs"
 )
 
 const (
@@ -40,6 +41,7 @@ type Config struct {
 	Disk     *child.Disk
 	Settings child.Settings
 	Carrier  *carry.Carrier
+	VCS      *vcs.Client
 	Metrics  *Metrics
 	Log      *slog.Logger
 	// PriorityLabels gives the priority in the queues to pull requests with these labels.
@@ -55,6 +57,8 @@ type Manager struct {
 	viewers  atomic.Int64  // requests for the page of a lock
 	replans  chan struct{} // one token for each plan of the agent's own
 
+	unconfirmed unconfirmed
+
 	mu sync.Mutex // guards pulls
 	// pulls keeps a pull request after its ownership has ended, until Atlantis has finished its commands. It is not
 	// claimed again before: a Redis command does not say under which ownership it was started.
@@ -64,6 +68,7 @@ type Manager struct {
 // New returns a manager that owns nothing before [Manager.Run].
 func New(cfg Config) *Manager {
 	m := &Manager{Config: cfg, replans: make(chan struct{}, replansMax), pulls: map[ledger.PullID]*pull{}}
+	m.unconfirmed.keys = map[string]struct{}{}
 	cfg.Metrics.observe(m)
 	return m
 }
@@ -95,8 +100,12 @@ func (m *Manager) reconcile(ctx context.Context, v *ledger.View, tasks *sync.Wai
 	for id, p := range m.pulls {
 		if v.Owners[id].Revision != p.Fence().Revision {
 			p.cancel()
-			if p.exited.Load() && m.atlantis.activity(id) == rules.Ended {
-				delete(m.pulls, id)
+			select {
+			case <-p.done:
+				if m.atlantis.activity(id) == rules.Ended {
+					delete(m.pulls, id)
+				}
+			default:
 			}
 		} else if wakeAll || len(v.Inbox[id]) > 0 {
 			p.wake()
@@ -104,10 +113,14 @@ func (m *Manager) reconcile(ctx context.Context, v *ledger.View, tasks *sync.Wai
 	}
 	for id, o := range v.Owners {
 		if o.Boot == m.Self.Boot && m.pulls[id] == nil {
-			ctx, cancel := context.WithCancel(ctx)
+			owned, cancel := context.WithCancel(ctx)
 			p := newPull(m, ledger.Fence{Pull: id, Revision: o.Revision}, cancel)
 			m.pulls[id] = p
-			tasks.Go(func() { p.run(ctx) })
+			tasks.Go(func() {
+				defer close(p.done)
+				p.run(owned)
+				p.reportOpenChecks(ctx)
+			})
 		}
 	}
 }

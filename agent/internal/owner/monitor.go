@@ -131,6 +131,7 @@ func (m *Manager) count(s rules.Sample) {
 	}
 	a.mu.Lock()
 	ended, doubted := a.census.Add(s, alive)
+	pause := s.To.Sub(a.answered)
 	a.answered = s.To
 	if s.Count == 0 {
 		a.idle = s.From
@@ -138,7 +139,7 @@ func (m *Manager) count(s rules.Sample) {
 	a.mu.Unlock()
 	for _, id := range doubted {
 		if p := m.find(id); p != nil {
-			p.observe(rules.Doubted{})
+			p.observe(rules.Doubted{Pause: pause})
 		}
 	}
 	for _, v := range ended {

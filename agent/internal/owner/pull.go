@@ -26,6 +26,7 @@ type pull struct {
 	log      *slog.Logger
 	cancel   context.CancelFunc
 	exited   atomic.Bool
+	done     chan struct{} // closed when a former owner has nothing left to report
 	gate     atomic.Pointer[rules.Gate]
 	changed  chan struct{}
 	requests chan request
@@ -34,19 +35,20 @@ type pull struct {
 	observed []rules.Event
 
 	// Only the pull request's goroutine changes what follows.
-	rules     rules.Pull
-	removed   []uint64                      // revisions of entries that the mirror may still show
-	labels    map[uint64]string             // of the entries that an older agent has stored without one
-	awaiting  map[uint64]context.CancelFunc // by ticket
-	request   request                       // that the rules are deciding on
-	slot      bool                          // holds a token of Manager.replans
-	stopCopy  func()
-	signalled map[child.Worker]uint64 // by which order
+	rules       rules.Pull
+	removed     []uint64                      // revisions of entries that the mirror may still show
+	labels      map[uint64]string             // of the entries that an older agent has stored without one
+	awaiting    map[uint64]context.CancelFunc // by ticket
+	request     request                       // that the rules are deciding on
+	slot        bool                          // holds a token of Manager.replans
+	stopCopy    func()
+	stopFailing func()
+	signalled   map[child.Worker]uint64 // by which order
 }
 
 func newPull(m *Manager, fence ledger.Fence, cancel context.CancelFunc) *pull {
 	p := &pull{
-		m: m, id: fence.Pull, log: m.Log.With("repo", fence.Pull.Repo, "pull", fence.Pull.Number), cancel: cancel,
+		m: m, id: fence.Pull, log: m.Log.With("repo", fence.Pull.Repo, "pull", fence.Pull.Number), cancel: cancel, done: make(chan struct{}),
 		changed: make(chan struct{}, 1), requests: make(chan request), signalled: map[child.Worker]uint64{},
 		labels: map[uint64]string{}, awaiting: map[uint64]context.CancelFunc{}, stopCopy: func() {},
 	}

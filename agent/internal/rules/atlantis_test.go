@@ -47,6 +47,7 @@ type command struct {
 	commit int
 
 	counted, child, cancelled, signalled bool
+	outlived                             bool // it has set a check after its ownership had ended
 
 	until  time.Time
 	yield  func(struct{}) bool
@@ -132,22 +133,18 @@ func (c *command) reach() *ownership {
 	return nil
 }
 
-// read returns the ownership of a successful status read. Otherwise it may return the agent's refusal.
-func (c *command) read() (_ *ownership, refusal string) {
+// read reports whether a status read succeeds.
+func (c *command) read() bool {
 	o := c.front()
 	if o == nil {
-		return nil, ""
+		return false
 	}
 	c.at.census.Read(c.pull.id, c.w.now)
-	switch {
-	case o.gate.Refusal != "":
-		o.observe(rules.RefusalRead{})
-		return nil, o.gate.Refusal
-	case c.reach() == nil:
+	if c.reach() == nil {
 		o.observe(rules.Doubted{})
-		return nil, ""
+		return false
 	}
-	return o, ""
+	return true
 }
 
 // store writes a status, and reports whether Atlantis sees that succeed.
@@ -175,7 +172,11 @@ func (c *command) store(written results) bool {
 		o.observe(stored)
 	})
 	c.at.flush()
-	return !late && !unread && !o.fenced()
+	var projects []compat.ProjectStatus
+	for _, status := range written {
+		projects = append(projects, compat.ProjectStatus{Status: status})
+	}
+	return !unread && (!late && !o.fenced() || o.gate.Conceals.Covers(projects))
 }
 
 func (c *command) dirs() []string {
@@ -209,7 +210,16 @@ func (c *command) plan() {
 	for _, plan := range made {
 		plan.unchecked = checks
 	}
-	if !c.store(written) || !checks {
+	switch acknowledged := c.store(written); {
+	case acknowledged:
+		c.publish(truthful, rules.CheckPlan)
+	case c.Label() == ledger.NameAutoplan:
+		c.publish(unfounded, rules.CheckPlan, rules.CheckApply)
+	default:
+		c.publish(truthful, rules.CheckPlan) // it stays pending
+		return
+	}
+	if !checks {
 		return
 	}
 	c.sleep(c.forge)
@@ -221,16 +231,16 @@ func (c *command) plan() {
 	for _, plan := range made {
 		written[plan.dir], plan.unchecked = verdict, verdict != compat.PolicyCheckPassed
 	}
-	c.store(written)
+	if c.store(written) {
+		c.publish(truthful, rules.CheckPolicy)
+	} else {
+		c.publish(unfounded, rules.CheckPolicy)
+	}
 }
 
 // apply checks for no plan file, like a workflow with only run steps.
 func (c *command) apply() {
-	o, refusal := c.read()
-	if refusal != "" {
-		c.w.notice(c.pull, refusal)
-	}
-	if o == nil || c.pull.commit != c.commit {
+	if !c.read() || c.pull.commit != c.commit {
 		return
 	}
 	written := results{}
@@ -253,9 +263,9 @@ func (c *command) apply() {
 		return
 	}
 	c.sleep(c.forge)
-	o, _ = c.read()
+	c.publish(truthful, rules.CheckApply)
 	unapplied := func(p compat.ProjectStatus) bool { return p.Status != compat.Applied }
-	if o != nil && c.store(written) && !slices.ContainsFunc(c.w.status(c.pull).Projects, unapplied) {
+	if c.read() && c.store(written) && !slices.ContainsFunc(c.w.status(c.pull).Projects, unapplied) {
 		c.w.merged(c)
 	}
 	if c.pull.applier == c && c.fence == c.pull.fence {

@@ -45,13 +45,21 @@ type (
 		Webhook forge.Webhook
 		Command ledger.Command
 	}
-	// Post has Atlantis quote a text as an unknown command, which starts nothing.
-	Post struct{ Text string }
 	// Admit answers a [Requested]. Without a refusal, the request starts.
 	Admit struct{ Refusal string }
 	// Signal interrupts each of the pull request's processes, once for each order: after a second signal Terraform
 	// exits without releasing its state lock.
 	Signal struct{ Order uint64 }
+)
+
+// Effects on the forge. They run in the background, and make one attempt.
+type (
+	// Post comments on the pull request.
+	Post struct{ Notice ledger.Notice }
+	// FailChecks fails checks of the head commit, unless the pull request is closed.
+	FailChecks struct{ Checks []string }
+	// StopFailing abandons a [FailChecks].
+	StopFailing struct{}
 )
 
 // Effects on the files.
@@ -79,7 +87,7 @@ type (
 	TookOver struct{ FilesCurrent, PlansLost, ApplyInterrupted bool }
 )
 
-// Outcome is the label of a metric.
+// Outcome is what became of a webhook, as a metric and the history show it.
 type Outcome string
 
 // The outcomes.
@@ -106,6 +114,8 @@ func (HandOver) effect()    {}
 func (Forget) effect()      {}
 func (Send) effect()        {}
 func (Post) effect()        {}
+func (FailChecks) effect()  {}
+func (StopFailing) effect() {}
 func (Admit) effect()       {}
 func (Signal) effect()      {}
 func (Mark) effect()        {}

@@ -1,6 +1,8 @@
 package rules
 
 import (
+	"time"
+
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/forge"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
@@ -48,10 +50,8 @@ type (
 	}
 	// Unlocked reports that Atlantis executes an unlock.
 	Unlocked struct{}
-	// RefusalRead reports a status read that was failed with [Gate.Refusal].
-	RefusalRead struct{}
 	// Doubted reports that Atlantis may have given up a status write: a read failed, or the agent was paused.
-	Doubted struct{}
+	Doubted struct{ Pause time.Duration }
 	// WaitEnded reports the outcome of a ticket.
 	WaitEnded struct {
 		Ticket uint64
@@ -59,6 +59,13 @@ type (
 	}
 	// Copied reports the end of a [Copy]. The seal of a failed one has no digest.
 	Copied struct{ Seal ledger.Seal }
+	// Posted reports the end of a [Post].
+	Posted struct {
+		Notice ledger.Notice
+		Reply  Reply
+	}
+	// ChecksFailed reports the end of a [FailChecks], also of one that was stopped.
+	ChecksFailed struct{ Reply Reply }
 	// Requested is an API call or a "Discard". It may occur only [Pull.AtRest].
 	Requested struct{ Applies bool }
 )

@@ -8,11 +8,8 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 )
 
-// Names of jobs that no webhook has asked for.
-const (
-	nameNotice = "notice"  // an apply that carries a refusal
-	nameStray  = "unknown" // whatever writes after the end of all commands
-)
+// nameStray is the job of whatever writes after the end of all commands.
+const nameStray = "unknown"
 
 // stage is how far a job has come.
 type stage int
@@ -37,7 +34,7 @@ func (j job) owes() bool { return j.stage == owesResult || j.stage == owesPolicy
 type flight struct {
 	jobs     []job
 	blocked  []lockcluster.Key // refused to the running plan
-	reads    int               // that were failed with the refusal
+	suspect  []string          // checks to verify at the end
 	doubted  bool              // see [Doubted]
 	discard  string            // why the plans must be discarded at the end
 	reported string            // the reason for a discard that has its notice
@@ -101,7 +98,7 @@ func (f *flight) writer() (only *job) {
 // record returns the stored form of the jobs.
 func (f *flight) record() (running []ledger.Command, rest []string) {
 	for _, j := range f.jobs {
-		if j.stage == owesResult && !is(ledger.NameClose, nameNotice)(j.Command) {
+		if j.stage == owesResult && j.Name != ledger.NameClose {
 			running = append(running, j.Command)
 		} else if j.stage != handled {
 			rest = append(rest, j.Label())
@@ -113,8 +110,7 @@ func (f *flight) record() (running []ledger.Command, rest []string) {
 // begin adds a job. All jobs of a flight share one generation.
 func (p *Pull) begin(cmd ledger.Command) {
 	p.stopCopy()
-	p.endRefusal()
-	if cmd.Name != nameNotice && !p.flight.has(func(c ledger.Command) bool { return c.Name != nameNotice }) {
+	if len(p.flight.jobs) == 0 {
 		p.touch()
 	}
 	if is(forge.Cancel, ledger.NameClose)(cmd) { // jobsMax does not hold these back
@@ -122,6 +118,7 @@ func (p *Pull) begin(cmd ledger.Command) {
 	} else {
 		p.flight.stop.order = 0 // its processes look like those of the interrupted plan
 	}
+	cmd.Started = p.now
 	p.Phase, p.flight.jobs = Running, append(p.flight.jobs, job{Command: cmd})
 }
 

@@ -20,7 +20,7 @@ func (p *Pull) handOver() {
 	case p.Phase == Idle: // a replica may have just started or recovered, and an operator may have changed a lock
 		p.Phase, p.copier = Leaving, copier{mark: p.copier.mark}
 		p.do(Sync{}, ReadStatus{})
-	case p.Phase == Leaving && p.missingCopy().Holder == "":
+	case p.Phase == Leaving && p.missingCopy().Holder == "" && !p.poster.worthWaiting(p.now) && !p.corrector.worthWaiting(p.now):
 		p.Phase = Gone
 		p.do(HandOver{p.successor()})
 	}

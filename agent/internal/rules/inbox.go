@@ -1,7 +1,6 @@
 package rules
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -65,8 +64,12 @@ func (l Loaded) apply(p *Pull) {
 	if l.Priority != nil {
 		p.setPriority(&p.State.LabelPriority, *l.Priority)
 	}
-	if outcome := p.judge(l); outcome != "" {
-		p.account(l.Entry, outcome)
+	if l.Command.Name == ledger.NameLabels {
+		p.account(l.Entry, Delivered)
+		return
+	}
+	if outcome, why := p.judge(l); outcome != "" {
+		p.withhold(l, outcome, why)
 		return
 	}
 	switch {
@@ -90,41 +93,49 @@ func (l Loaded) apply(p *Pull) {
 	p.do(Send{&l.Entry, l.Webhook, l.Command})
 }
 
-// judge returns the outcome of a webhook that Atlantis must not get, and queues its notice. Otherwise it returns "".
-func (p *Pull) judge(l Loaded) Outcome {
-	cmd := l.Command
-	notRun := func(why string) {
-		p.notify("", fmt.Sprintf("the %s requested by %s was not run, because %s", cmd.Name, cmd.User, why))
-	}
-	by, objection := p.droppedBy(l.Entry), cmp.Or(l.Frozen, p.objection(l.Entry.Revision))
-	switch {
+// judge returns the outcome of a webhook that Atlantis must not get, and the reason. Otherwise it returns "".
+func (p *Pull) judge(l Loaded) (_ Outcome, why string) {
+	switch cmd, by, objection := l.Command, p.droppedBy(l.Entry), p.objection(l.Entry.Revision); {
 	case cmd.Name == "":
-		p.notify("", "a webhook was not delivered, because its stored copy cannot be read. Repeat your last command")
-		return Unreadable
-	case cmd.Name == ledger.NameLabels:
-		return Delivered
+		return Unreadable, "its stored copy cannot be read. Repeat your last command"
 	case by == forge.Cancel && cmd.Pushed:
-		notRun("it was cancelled before it started. The pushed commit has no plan. " + p.planAgain())
-		return Dropped
+		return Dropped, "it was cancelled before it started. The pushed commit has no plan. " + p.planAgain()
 	case by == forge.Cancel:
-		notRun("it was cancelled before it started")
-		return Dropped
+		return Dropped, "it was cancelled before it started"
+	case by == ledger.NameClose:
+		return Dropped, "the pull request was closed before it started"
 	case by != "":
-		if !cmd.Pushed {
-			notRun("the pull request was closed before it started")
-		}
-		return Dropped
+		return Dropped, "a newer push replaced it"
 	case p.now.Sub(l.Entry.Received) > ledger.EntryAgeMax && !is(forge.Plan, ledger.NameClose)(cmd):
-		notRun(fmt.Sprintf("it could not start within %s. Repeat it", ledger.EntryAgeMax))
-		return Expired
+		return Expired, fmt.Sprintf("it could not start within %.0f minutes. Repeat it", ledger.EntryAgeMax.Minutes())
+	case cmd.ChangesState() && l.Frozen != "":
+		return Refused, l.Frozen + ". Repeat it when the freeze has ended"
 	case cmd.ChangesState() && objection != "":
-		p.notify(cmd.User, cmd.Name+" was refused: "+objection)
-		return Refused
+		return Refused, objection
 	case isPlan(cmd) && p.flight.owes(ledger.Command.ChangesState):
-		notRun("an apply may still be running. Repeat it when that has ended")
-		return Refused
+		return Refused, "an apply may still be running. Repeat it when that has ended"
 	}
-	return ""
+	return "", ""
+}
+
+// withhold removes a webhook from the inbox, and explains that.
+func (p *Pull) withhold(l Loaded, outcome Outcome, why string) {
+	cmd := l.Command
+	p.record(cmd, outcome, why)
+	switch {
+	case outcome == Unreadable:
+		p.enqueue(ledger.Notice{Text: "a webhook was not delivered, because " + why})
+	case outcome == Refused:
+		n := ledger.Notice{Text: Subject(cmd) + " was refused, and nothing ran: " + why}
+		if cmd.Name == forge.Apply {
+			n.User = cmd.User
+			p.suspect(CheckApply)
+		}
+		p.enqueue(n)
+	case !cmd.Pushed || p.droppedBy(l.Entry) == forge.Cancel:
+		p.enqueue(ledger.Notice{Text: Subject(cmd) + " was not run, because " + why})
+	}
+	p.account(l.Entry, outcome)
 }
 
 // objection returns why a command that changes state and was requested at that log index must not run, or "".
@@ -151,9 +162,14 @@ func (p *Pull) objection(requested uint64) string {
 func (p *Pull) close(e ledger.Entry) {
 	p.abandon()
 	if p.State.ApplyUnknown {
-		p.notify("", textApplyUnknown)
+		p.notify(textApplyUnknown)
 	}
 	p.State.Closed, p.State.InterruptedAt, p.State.ApplyUnknown = true, e.Revision, false
+}
+
+// closing reports whether the pull request is closed, or its close waits.
+func (p *Pull) closing() bool {
+	return p.State.Closed || slices.ContainsFunc(p.view.Inbox, func(e ledger.Entry) bool { return e.Command == ledger.NameClose })
 }
 
 func (a Answered) apply(p *Pull) {
@@ -166,9 +182,11 @@ func (a Answered) apply(p *Pull) {
 		if j.Name == ledger.NameClose { // Atlantis does not repeat a clean-up that fails
 			p.do(CleanUp{})
 		}
+		p.record(j.Command, Delivered, "")
 		p.account(*a.Entry, Delivered)
 	case a.Entry != nil && j.ChangesState():
-		p.notify("", "it is not known whether Atlantis received the "+j.Name+" requested by "+j.User+". It is not repeated")
+		p.record(j.Command, Unknown, "Atlantis did not respond")
+		p.enqueue(ledger.Notice{Text: "it is not known whether Atlantis received " + Subject(j.Command) + ". It is not repeated. If no result follows, comment it again"})
 		p.account(*a.Entry, Unknown)
 	}
 }
@@ -188,11 +206,14 @@ func (r Requested) apply(p *Pull) {
 	cmd := named(ledger.NameRequest)
 	if r.Applies {
 		if why := p.objection(math.MaxUint64); why != "" { // it makes its own plan
+			p.record(named(forge.Apply), Refused, why)
+			p.save()
 			p.do(Admit{why})
 			return
 		}
 		cmd.Name = forge.Apply
 	}
+	p.record(cmd, started, "through Atlantis's API or web page")
 	p.begin(cmd)
 	p.save()
 	p.do(Admit{})

@@ -26,13 +26,15 @@ func (f *planFile) String() string {
 
 // facts are what the model of Atlantis has done for a pull request. The promises are judged by them.
 type facts struct {
-	journal   []string
-	latest    map[string]*planFile      // the last stored plan of each directory
-	wanted    map[string]ledger.Command // the newest request that has stored a result for it
-	applier   *command                  // has started Terraform, and stored no result
-	unknownAt uint64                    // of the takeover that interrupted it, until a person has acted
-	noticeAt  uint64
-	racers    []*command // plans that ran side by side: Atlantis mixes their files and policy results
+	journal     []string
+	latest      map[string]*planFile      // the last stored plan of each directory
+	wanted      map[string]ledger.Command // the newest request that has stored a result for it
+	applier     *command                  // has started Terraform, and stored no result
+	unknownAt   uint64                    // of the takeover that interrupted it, until a person has acted
+	noticeAt    uint64
+	waitNotices []string
+	checks      map[string]check // of the head commit
+	racers      []*command       // plans that ran side by side: Atlantis mixes their files and policy results
 }
 
 func (w *world) violate(format string, args ...any) {
@@ -184,11 +186,13 @@ func (w *world) unrest(p *pull) string {
 	switch {
 	case len(p.inbox) > 0:
 		return "has webhooks"
+	case slices.ContainsFunc(w.replicas, func(r *process) bool { return !r.dead && r.ownership(p) != nil && r.ownership(p).fenced() }):
+		return "has a former owner"
 	case p.fence == 0:
 		return ""
 	case !slices.Contains(w.replicas, p.owner) || p.owner.dead || s.Ownership != p.fence:
 		return "has no owner"
-	case p.owner.ownership(p).Phase != rules.Idle || len(s.InFlight())+len(s.Notices)+len(p.owner.ownership(p).effects) > 0:
+	case p.owner.ownership(p).Phase != rules.Idle || len(s.InFlight())+len(s.Notices)+len(s.Suspect)+len(p.owner.ownership(p).effects) > 0:
 		return "is busy"
 	case len(s.Todo) > 0 && !s.ApplyUnknown:
 		return "has commands to repeat"
@@ -210,6 +214,7 @@ func (w *world) judgeRest(p *pull) {
 		w.violate("%s does not come to rest: it %s", p.id, unrest)
 		return
 	}
+	w.judgeChecks(p)
 	status := w.status(p)
 	if p.closed && len(status.Locks)+len(status.Projects) > 0 {
 		w.violate("%s is closed, but has locks or a status", p.id)

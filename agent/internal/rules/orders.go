@@ -2,6 +2,7 @@ package rules
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/lockcluster/lockcluster/agent/internal/forge"
@@ -30,6 +31,9 @@ func (p *Pull) obey() {
 		return
 	}
 	e := p.view.Inbox[i]
+	if e.Order != ledger.OrderOwn && e.Order != ledger.OrderVerify {
+		p.record(named(string(e.Order)), ordered, shownArgument(e))
+	}
 	var then []Effect
 	switch e.Order {
 	case ledger.OrderMove:
@@ -37,10 +41,15 @@ func (p *Pull) obey() {
 	case ledger.OrderPriority:
 		p.setPriority(&p.State.OperatorPriority, ledger.PriorityOf(e.Argument))
 	case ledger.OrderResume:
-		p.State.ApplyUnknown = false
+		if p.State.ApplyUnknown {
+			p.State.ApplyUnknown = false
+			p.announcePlan("an operator resumed this pull request after an interrupted apply")
+		}
 		if len(p.State.Todo) == 0 {
 			p.State.NeedsPlan = "" // the plans stay discarded
 		}
+	case ledger.OrderVerify:
+		p.suspect(strings.Split(e.Argument, ",")...)
 	case ledger.OrderInterrupt:
 		if e.Argument == p.State.Generation && p.State.Interruptible() {
 			then = p.interrupt(e.Revision)
@@ -48,6 +57,13 @@ func (p *Pull) obey() {
 	}
 	p.save(e)
 	p.do(then...)
+}
+
+func shownArgument(e ledger.Entry) string {
+	if e.Order == ledger.OrderMove || e.Order == ledger.OrderPriority {
+		return e.Argument
+	}
+	return ""
 }
 
 // interrupt gives up the running plan, and returns the delivery of the cancel for its remaining projects.

@@ -47,6 +47,8 @@ type Pull struct {
 
 	flight      flight
 	copier      copier
+	poster      caller
+	corrector   corrector
 	outcomes    map[lockcluster.Key]lockcluster.Result // of waits that have ended, by their first key
 	moveTo      string                                 // the replica that an operator has chosen
 	emptyAt     time.Time                              // since when it has neither status nor locks
@@ -83,8 +85,8 @@ func (p *Pull) touch() {
 func (t Tick) apply(p *Pull) {
 	p.view = t
 	for _, rule := range []func(*Pull){
-		(*Pull).advance, (*Pull).obey, (*Pull).signal, (*Pull).tendQueue, (*Pull).handOver,
-		(*Pull).postNotice, (*Pull).loadNext, (*Pull).replan, (*Pull).copyFiles, (*Pull).forget,
+		(*Pull).advance, (*Pull).obey, (*Pull).signal, (*Pull).tendQueue, (*Pull).correctChecks, (*Pull).postNotice,
+		(*Pull).handOver, (*Pull).loadNext, (*Pull).announceWaits, (*Pull).replan, (*Pull).copyFiles, (*Pull).forget,
 	} {
 		if len(p.effects) == 0 && p.Phase != Gone {
 			rule(p)
@@ -116,7 +118,7 @@ func (p *Pull) cleanUp() {
 }
 
 func (p *Pull) forget() {
-	if p.AtRest() && len(p.State.Todo)+len(p.State.Notices) == 0 && !p.emptyAt.IsZero() && (p.State.Closed || p.now.Sub(p.emptyAt) > lingerTime) {
+	if p.AtRest() && len(p.State.Todo)+len(p.State.Notices)+len(p.State.Suspect) == 0 && !p.emptyAt.IsZero() && (p.State.Closed || p.now.Sub(p.emptyAt) > lingerTime) {
 		p.Phase = Gone
 		p.do(RemoveFiles{}, Forget{})
 	}
@@ -127,12 +129,12 @@ func (p *Pull) AtRest() bool { return p.Phase == Idle && len(p.view.Inbox) == 0 
 
 // Gate is what the Redis front must know about a pull request. It applies before the effects of the latest step.
 type Gate struct {
-	Open      bool   // the takeover is complete
-	Refusal   string // fails the status reads
-	Unlocking bool   // Atlantis may delete the locks
-	Probing   bool   // an executed unlock must be reported as [Unlocked]
-	Queueing  bool   // a refused lock is worth waiting for
-	Applying  bool   // infrastructure may be changing
+	Open      bool // the takeover is complete
+	Unlocking bool // Atlantis may delete the locks
+	Probing   bool // an executed unlock must be reported as [Unlocked]
+	Queueing  bool // a refused lock is worth waiting for
+	Applying  bool // infrastructure may be changing
+	Conceals  Concealment
 	Waits     []ledger.Wait
 	Priority  lockcluster.Priority
 }
@@ -140,16 +142,13 @@ type Gate struct {
 // Gate returns the current gate.
 func (p *Pull) Gate() Gate {
 	s, writer := &p.State, p.flight.writer()
-	g := Gate{
+	return Gate{
 		Open:      s.Ownership == p.Fence.Revision && p.Phase != Gone,
 		Unlocking: p.flight.owes(is(forge.Unlock, ledger.NameClose)) || p.flight.owes(isRequest),
 		Probing:   p.flight.owes(is(forge.Unlock)) && len(s.Queue.Waits)+len(s.Todo) > 0,
 		Queueing:  writer != nil && isPlan(writer.Command) && writer.stage == owesResult && !s.Closed,
 		Applying:  p.flight.owes(ledger.Command.ChangesState),
+		Conceals:  p.flight.concealment(),
 		Waits:     slices.Clone(s.Queue.Waits), Priority: s.Priority(),
 	}
-	if s.Posting.Text != "" {
-		g.Refusal = noticePrefix + s.Posting.Text
-	}
-	return g
 }

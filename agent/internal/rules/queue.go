@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/agent/internal/forge"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/compat"
 )
@@ -25,6 +26,9 @@ func (b Blocked) apply(p *Pull) {
 	}
 	if writer := p.flight.writer(); writer != nil && isPlan(writer.Command) {
 		cmd := writer.Command
+		if len(p.flight.blocked) == 1 {
+			p.record(cmd, queued, "for "+b.Key.Text())
+		}
 		cmd.Why, cmd.Tries = textTurn, 0
 		q.Commands = schedule(q.Commands, cmd)
 	}
@@ -138,10 +142,11 @@ func (p *Pull) endWaits(s Status) {
 		case !ended:
 		case slices.ContainsFunc(w.Keys, func(k lockcluster.Key) bool { return s.Lock(k) == nil }):
 			p.dropWaits(anyWait)
-			p.notify("", "this pull request has left the queue ("+res.Status.String()+"): "+cmp.Or(res.Text, "its request is gone")+". "+p.planAgain())
+			p.notify("this pull request has left the queue (" + res.Status.String() + "): " + forge.Literal(cmp.Or(res.Text, "its request is gone")) + ". " + p.planAgain())
 		default:
 			if len(q.Waits) == 1 {
 				p.State.Todo = schedule(p.State.Todo, q.Commands...)
+				p.announcePlan("this pull request's turn in the queue has come")
 			}
 			p.dropWaits(func(other ledger.Wait) bool { return other.Keys[0] == w.Keys[0] })
 		}

@@ -68,7 +68,7 @@ func (p *Pull) abandon() {
 // loseTrack follows a result that may belong to an unknown plan command. Any remembered one could undo that.
 func (p *Pull) loseTrack() {
 	if len(p.State.Queue.Waits) > 0 {
-		p.notify("", "this pull request has left the queue, because it is not known which plan command ran last. "+p.planAgain())
+		p.notify("this pull request has left the queue, because it is not known which plan command ran last. " + p.planAgain())
 	}
 	p.abandon()
 }
@@ -122,6 +122,7 @@ func (p *Pull) replan() {
 	}
 	cmd := p.State.Todo[0]
 	p.State.Todo = p.State.Todo[1:]
+	p.record(cmd, started, cmd.Why)
 	p.begin(cmd)
 	p.save()
 	p.do(Send{Command: cmd})

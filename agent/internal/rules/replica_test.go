@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/lockcluster/lockcluster"
@@ -57,6 +58,7 @@ type ownership struct {
 	observed []rules.Event
 	effects  []rules.Effect
 	copying  ledger.Seal
+	calls    []*forgeCall
 	reported []uint64 // tickets
 }
 
@@ -107,13 +109,19 @@ func (r *process) advance() {
 	if r.paused() {
 		return
 	}
-	r.heard = r.w.now
 	r.count(sample)
+	r.heard = r.w.now
 	r.flush()
 	for _, o := range r.ownerships {
 		o.work()
 	}
-	r.ownerships = slices.DeleteFunc(r.ownerships, func(o *ownership) bool { return o.fenced() && r.census.Activity(o.pull.id) == rules.Ended })
+	r.ownerships = slices.DeleteFunc(r.ownerships, func(o *ownership) bool {
+		over := o.fenced() && r.census.Activity(o.pull.id) == rules.Ended && r.w.quorum()
+		if over && len(o.OpenChecks()) > 0 {
+			o.pull.order(ledger.OrderVerify, strings.Join(o.OpenChecks(), ","))
+		}
+		return over
+	})
 }
 
 func (r *process) count(sample rules.Sample) {
@@ -131,7 +139,7 @@ func (r *process) count(sample rules.Sample) {
 	}
 	for _, o := range r.ownerships {
 		if slices.Contains(doubted, o.pull.id) {
-			o.observe(rules.Doubted{})
+			o.observe(rules.Doubted{Pause: r.w.now.Sub(r.heard)})
 		}
 	}
 }
@@ -158,6 +166,7 @@ func (o *ownership) step(e rules.Event) {
 func (o *ownership) work() {
 	r, w := o.at, o.at.w
 	o.background()
+	o.callForge()
 	for turns := 0; !r.dead && !o.fenced() && w.quorum() && w.rng.Float64() >= w.stalls; turns++ {
 		switch {
 		case turns > 1000:
@@ -262,8 +271,12 @@ func (o *ownership) perform(effect rules.Effect) rules.Event {
 		p.owner, p.fence, p.state = nil, 0, ledger.State{}
 	case rules.Send:
 		return rules.Answered{Entry: e.Entry, Answer: o.send(e)}
-	case rules.Post:
-		w.notice(p, e.Text)
+	case rules.Post, rules.FailChecks:
+		o.calls = append(o.calls, &forgeCall{effect: e, due: w.now.Add(w.forgeDelay)})
+	case rules.StopFailing:
+		for _, c := range o.calls {
+			_, c.stopped = c.effect.(rules.FailChecks)
+		}
 	case rules.Signal:
 		return o.signal()
 	case rules.Mark:

@@ -27,6 +27,13 @@ func (s Stored) apply(p *Pull) {
 	if !f.has(writes) {
 		p.begin(named(nameStray))
 	}
+	p.corrector.review(s.Projects)
+	if p.corrector.busy() {
+		p.do(StopFailing{})
+	}
+	if s.Discarded {
+		p.distrust()
+	}
 	switch writer := f.writer(); {
 	case f.discard != "":
 		f.stop.stage = finishing
@@ -52,6 +59,7 @@ func (s Stored) apply(p *Pull) {
 // attribute records a job's result.
 func (p *Pull) attribute(j *job, s Stored) {
 	projects := selected(j.Command, s.Projects)
+	p.recordResult(j.Command, projects)
 	checks := isPlan(j.Command) && p.PolicyChecks && len(p.flight.blocked) == 0 // none follows an error
 	switch {
 	case j.Targeted() && len(projects) == 0: // a typo, after which Atlantis writes the status back
@@ -74,31 +82,38 @@ func (p *Pull) fail(index uint64) {
 	p.State.PlannedAt, p.State.FailedAt = max(p.State.PlannedAt, index), index
 }
 
-func (Doubted) apply(p *Pull) { p.flight.doubted = p.Phase == Running }
+func (d Doubted) apply(p *Pull) {
+	p.flight.doubted = p.Phase == Running
+	if d.Pause >= giveUpMin { // a write that waited in the socket looks punctual
+		p.distrust()
+	}
+}
 
 func (Unlocked) apply(p *Pull) {
 	p.abandon()
 	p.save()
 }
 
-// reportDiscarded refuses applies until the next plan. After an autoplan whose write failed, Atlantis passes the apply
-// check with "0/0 projects". A notice in a user's name fails that check again.
+// reportDiscarded refuses applies until the next plan.
 func (p *Pull) reportDiscarded(why string) {
 	p.State.NeedsPlan = why
 	if p.flight.reported == why {
 		return
 	}
 	p.flight.reported = why
-	i := slices.IndexFunc(p.flight.jobs, func(j job) bool { return isAutoplan(j.Command) })
-	if i >= 0 && why == textWriteFailed {
-		p.notify(p.flight.jobs[i].User, why+". "+textFalseCheck+". "+p.planAgain())
+	if len(p.flight.suspect) > 0 && p.flight.has(isPlan) {
+		why += ". " + textFalseCheck
+	}
+	if p.planDue() {
+		p.notify(why + ". Another plan is already waiting")
 	} else {
-		p.notify("", why+". "+p.planAgain())
+		p.notify(why + ". " + p.planAgain())
 	}
 }
 
 // apply completes what needed a current status. Unless a command may be running, it then marks the files.
 func (s Status) apply(p *Pull) {
+	p.corrector.reviewStatus(s)
 	p.endWaits(s)
 	if p.Phase != Running {
 		p.land(s)
@@ -115,14 +130,20 @@ func (s Status) apply(p *Pull) {
 // land ends the flight, which the census has proven to be over.
 func (p *Pull) land(s Status) {
 	f := &p.flight
-	p.endRefusal()
-	if slices.ContainsFunc(f.jobs, func(j job) bool { return j.leftNoResult(s) }) {
-		p.fail(s.Index)
+	for _, j := range f.jobs {
+		if j.leftNoResult(s) {
+			p.fail(s.Index)
+			p.record(j.Command, noResult, "Atlantis stored no result: its comment or its log says why")
+		}
+		if j.Pushed && j.Tries > 0 { // the former owner's autoplan may have ended meanwhile
+			p.suspect(CheckApply)
+		}
 	}
 	// Without its write, a new plan would pass for the one that was checked, and an applied one would stay applicable.
 	unrecorded := f.owes(isPlan) || f.owes(ledger.Command.ChangesState) && slices.ContainsFunc(s.Projects, ledger.HasPlan)
 	if f.doubted && unrecorded && f.discard == "" {
 		f.discard = textWriteFailed
+		p.distrust()
 	}
 	if f.discard == "" && slices.ContainsFunc(f.jobs, func(j job) bool { return j.leftOlderPlan(s) }) {
 		f.discard = textReplayCut
@@ -130,6 +151,13 @@ func (p *Pull) land(s Status) {
 	if f.discard != "" && !p.State.Closed {
 		p.reportDiscarded(f.discard)
 		p.do(Discard{})
+		if f.has(isPlan) {
+			p.suspect(CheckPlan)
+		}
+	}
+	p.suspect(f.suspect...)
+	if len(f.suspect) > 0 && f.reported == "" && !p.closing() {
+		p.notify("the last command has run, but Atlantis may have missed the confirmation of its result. " + textFalseCheck + ". " + p.ifPending())
 	}
 	*f = flight{}
 }

@@ -149,7 +149,7 @@ func TestQueueRepeatsTheRefusedCommand(t *testing.T) {
 	s.expect(p)
 	holder.close()
 	s.settle(holder)
-	s.expect(p, "plan s@1 -target=one")
+	s.expect(p, "~turn in the queue", "plan s@1 -target=one")
 }
 
 func TestReopenedPullRequestKeepsItsPlans(t *testing.T) {
@@ -189,7 +189,7 @@ func TestApplyBehindAPolicyCheckIsRecorded(t *testing.T) {
 	p.push(s.usual) // is no person's decision
 	s.expect(p, "plan x@2", "plan y@2")
 	s.say(p, "apply", "plan")
-	s.expect(p, "~refused: an apply was interrupted", "plan x@2", "plan y@2")
+	s.expect(p, "~refused, and nothing ran: an apply was interrupted", "plan x@2", "plan y@2")
 	s.say(p, "apply")
 	s.expect(p, "apply x@2", "apply y@2", "merge")
 }
@@ -229,7 +229,7 @@ func TestPausedAgentDiscardsAnUncheckedPlan(t *testing.T) {
 		s.a.resumes = s.now.Add(9 * time.Second)
 		s.expect(p, "plan x@1", "~could not be stored in time")
 		s.say(p, "apply")
-		s.expect(p, "~apply was refused")
+		s.expect(p, "~was refused")
 	}
 }
 
@@ -273,7 +273,7 @@ func TestQueueHandsOffAtOnce(t *testing.T) {
 	holder, p := s.planned("x"), s.planned("x")
 	holder.close()
 	s.within(2*time.Second, "hand-off", func() bool { return len(s.a.commandsOf(p)) > 0 })
-	s.expect(p, "plan x@1")
+	s.expect(p, "~turn in the queue", "plan x@1")
 }
 
 func TestOnlyAnExecutedUnlockLeavesTheQueue(t *testing.T) {
@@ -285,7 +285,7 @@ func TestOnlyAnExecutedUnlockLeavesTheQueue(t *testing.T) {
 	s.settle(leaves, stays)
 	holder.close()
 	s.settle(holder)
-	s.expect(stays, "plan x@1")
+	s.expect(stays, "~turn in the queue", "plan x@1")
 	s.expect(leaves, "unlock")
 }
 
@@ -299,7 +299,7 @@ func TestOnlyTheNewestWaitingPushIsPlanned(t *testing.T) {
 		p.push(s.usual)
 	}
 	s.run(2 * time.Hour)
-	s.expect(p, "plan x@1", "~could not start within 1h", "plan x@4")
+	s.expect(p, "plan x@1", "~could not start within 60 minutes", "plan x@4")
 }
 
 func TestApplyIsJudgedAtItsTurn(t *testing.T) {
@@ -318,7 +318,7 @@ func TestApplyIsJudgedAtItsTurn(t *testing.T) {
 	s.say(p, "apply -d x", "apply -d y")
 	s.await(p, "apply x@1")
 	s.freeze = "year end"
-	s.expect(p, "apply x@1", "~refused: year end")
+	s.expect(p, "apply x@1", "~refused, and nothing ran: year end")
 }
 
 func TestCloseWaitsForAnApplyAndOutlastsAPlan(t *testing.T) {
@@ -372,10 +372,11 @@ func TestInterruptEndsOnlyThePlanThatItMeans(t *testing.T) {
 	s.run(time.Minute)
 	s.expectNow(p)
 	p.order(ledger.OrderInterrupt, p.state.Generation)
-	s.expect(p, "signal plan", "~an operator interrupted", "~refused: an operator interrupted")
+	s.expect(p, "signal plan", "~an operator interrupted", "~refused, and nothing ran: an operator interrupted")
 	if slices.ContainsFunc(s.status(p).Projects, ledger.HasPlan) {
 		t.Error("a plan can be applied")
 	}
+	s.expectChecks(p, corrected, absent, corrected)
 }
 
 func TestInterruptOutlastsAHookAndSparesTheLast(t *testing.T) {
@@ -406,7 +407,7 @@ func TestUnfinishedInterruptHitsNoLaterCommand(t *testing.T) {
 	p.order(ledger.OrderInterrupt, p.state.Generation)
 	p.resume()
 	s.say(p, "apply", "unlock")
-	s.expect(p, "~apply was refused", "unlock", "~an operator interrupted")
+	s.expect(p, "~was refused", "unlock", "~an operator interrupted")
 }
 
 func TestCommentOnAClosedPullRequestKeepsNoLock(t *testing.T) {
@@ -492,29 +493,7 @@ func TestLateWriteDiscardsThePlans(t *testing.T) {
 	s.await(p, "plan x@1 -destroy")
 	s.violations = slices.DeleteFunc(s.violations, func(v string) bool { return strings.Contains(v, "early") || strings.Contains(v, "is copied") })
 	s.say(p, "apply")
-	s.expect(p, "plan x@1 -destroy", "~the plans were discarded", "~apply was refused")
-}
-
-// Atlantis passes its checks after an autoplan whose write has failed.
-func TestUnstoredAutoplanIsReported(t *testing.T) {
-	s := busy(t)
-	p := s.open("x")
-	s.run(8 * time.Second)
-	s.outage = s.now.Add(5 * time.Second)
-	s.within(time.Minute, "the failing apply", func() bool { return p.state.Posting.User != "" })
-	s.expect(p, "plan x@1", "~0/0 projects")
-	p.push(s.usual)
-	s.run(8 * time.Second)
-	s.a.kill()
-	s.expect(p, "~0/0 projects", "plan x@2")
-}
-
-func TestRefusalThatAtlantisDeclinesIsPostedPlainly(t *testing.T) {
-	s := busy(t)
-	p := s.planned("x")
-	s.freeze, s.usual.ending = "year end", declined
-	s.say(p, "apply")
-	s.expect(p, "~year end")
+	s.expect(p, "plan x@1 -destroy", "~the plans were discarded", "~was refused")
 }
 
 func TestAPIApplyTakesItsTurnAndIsRecorded(t *testing.T) {

@@ -63,7 +63,7 @@ func (w *world) act(p *pull) {
 
 func (w *world) injectFault() {
 	r := cmp.Or(pick(w, w.pulls...).owner, pick(w, w.replicas...))
-	switch w.rng.IntN(7) {
+	switch w.rng.IntN(8) {
 	case 0:
 		r.kill()
 	case 1, 2:
@@ -76,6 +76,8 @@ func (w *world) injectFault() {
 		w.outage = w.now.Add(w.seconds(1, 5, 15))
 	case 6:
 		r.drained = !r.drained
+	case 7:
+		w.forgeOutage, w.forgeDelay = w.now.Add(w.seconds(0, 5, 60)), w.seconds(0, 0, 8)
 	}
 }
 

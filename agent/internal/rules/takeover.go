@@ -21,8 +21,11 @@ func (e Inspected) apply(p *Pull) {
 	s := &p.State
 	s.Queue.Waits = slices.DeleteFunc(s.Queue.Waits, func(w ledger.Wait) bool { return len(w.Keys) == 0 })
 	if n := s.Posting; n.Text != "" {
-		s.Posting = ledger.Notice{}
-		p.notify(n.User, n.Text)
+		s.Posting, s.Notices = ledger.Notice{}, slices.Insert(s.Notices, 0, n)
+	}
+	p.suspect(p.OpenChecks()...)
+	if slices.ContainsFunc(s.Notices, func(n ledger.Notice) bool { return n.User != "" }) {
+		p.suspect(CheckApply)
 	}
 	switch mark, ended := MarkOf(s, e.Status.Status), s.Generation != "" && len(s.Running) == 0; {
 	case ended && e.Marked == mark:
@@ -44,6 +47,7 @@ func (e Restored) apply(p *Pull) {
 
 func (p *Pull) keepFiles() {
 	p.Phase = Settling
+	p.record(ledger.Command{}, tookOver, "with its files")
 	p.do(TookOver{FilesCurrent: true})
 }
 
@@ -56,10 +60,11 @@ func (p *Pull) dropFiles(status Status) {
 	p.touch()
 	p.do(RemoveFiles{}, Mark{staleMark})
 	if status.Stored != nil || len(s.Running) > 0 {
+		p.record(ledger.Command{}, tookOver, "without its files")
 		if !s.Closed {
 			p.recover(status, report.PlansLost)
 		} else if s.Applying() {
-			p.notify("", textApplyUnknown)
+			p.notify(textApplyUnknown)
 		}
 		p.save()
 		p.do(Discard{})
@@ -72,6 +77,9 @@ func (p *Pull) recover(status Status, lost bool) {
 	s := &p.State
 	announced, falseCheck := len(s.Todo) > 0, slices.ContainsFunc(s.Running, isAutoplan)
 	repeats := p.interrupted(status.Index)
+	if slices.ContainsFunc(s.Running, isPlan) { // the status may be that of an earlier commit
+		s.NeedsPlan = textPlanCut
+	}
 	if lost {
 		s.NeedsPlan = textLost
 		s.Todo = schedule(replans(s.Plans, status.Projects, textLost, s.Running...), s.Todo...)
@@ -80,13 +88,16 @@ func (p *Pull) recover(status Status, lost bool) {
 	switch {
 	case s.ApplyUnknown:
 	case lost && len(s.Todo) == 0 && !s.Template.IsZero():
-		p.notify("", textLost+". "+p.planAgain())
-	case len(s.Todo) > 0 && isPlan(s.Todo[0]) && !announced:
-		text := "planning again, because " + s.Todo[0].Why + ". Review the new plan before you apply it"
-		if falseCheck { // the former owner may have finished it, and could not store it
-			text += ". " + textFalseCheck
-		}
-		p.notify("", text)
+		p.notify(textLost + ". " + p.planAgain())
+	case len(s.Todo) > 0 && !announced && falseCheck: // the former owner may finish it, and cannot store it
+		p.announcePlan(s.Todo[0].Why + ". " + textFalseCheck)
+	case len(s.Todo) > 0 && !announced:
+		p.announcePlan(s.Todo[0].Why)
+	}
+	// A plan completes only its own checks.
+	pending := slices.Contains(s.Finishing, forge.Apply) || len(p.checksOf(s.Finishing...)) > 0 && !lost && !p.planDue()
+	if pending && !s.ApplyUnknown && !p.closing() {
+		p.notify("the last command has run and its result is stored, but its replica failed before the command had ended. " + p.ifPending())
 	}
 }
 
@@ -101,7 +112,8 @@ func (p *Pull) interrupted(index uint64) (repeats []ledger.Command) {
 		switch {
 		case cmd.ChangesState():
 			s.ApplyUnknown, s.InterruptedAt = true, index
-			p.notify(cmd.User, p.objection(0))
+			p.record(cmd, Unknown, textApplyUnknown)
+			p.enqueue(ledger.Notice{User: cmd.User, Text: p.objection(0)})
 		case cmd.User == "" || cmd.Name == forge.Cancel || p.inInbox(cmd):
 		case repeatable && is(forge.Plan, forge.Unlock)(cmd) && cmd.Tries <= triesMax:
 			cmd.Why = "the replica that was running the " + cmd.Name + " has failed"
@@ -110,7 +122,7 @@ func (p *Pull) interrupted(index uint64) (repeats []ledger.Command) {
 			if isPlan(cmd) {
 				p.loseTrack()
 			}
-			p.notify("", "the "+cmd.Name+" requested by "+cmd.User+" was interrupted when its replica failed. Repeat it")
+			p.notify(Subject(cmd) + " was interrupted when its replica failed. Repeat it")
 		}
 	}
 	return repeats

@@ -21,11 +21,14 @@ const (
 // world is three replicas, a cluster and a forge in virtual time. Its seed decides everything.
 type world struct {
 	cluster
-	rng      *rand.Rand
-	now      time.Time
-	outage   time.Time // the quorum returns then
-	replicas []*process
-	pulls    []*pull
+	rng         *rand.Rand
+	now         time.Time
+	outage      time.Time // the quorum returns then
+	forgeOutage time.Time // until then it refuses the agents
+	forgeDelay  time.Duration
+	forgeCalls  int
+	replicas    []*process
+	pulls       []*pull
 
 	autoplan, policies, procfs bool
 	usual                      script  // also that of the agent's own commands
@@ -149,7 +152,7 @@ func (p *pull) request(revision uint64) *request {
 
 // push also reopens.
 func (p *pull) push(s script) {
-	p.head, p.closed = p.head+1, false
+	p.head, p.closed, p.checks = p.head+1, false, map[string]check{}
 	p.send(ledger.Command{Command: forge.Command{Name: forge.Plan}, Pushed: true}, s)
 }
 

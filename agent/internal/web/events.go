@@ -65,6 +65,7 @@ func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) 
 	}
 	h.Manager.Mirror.Read(func(v *ledger.View) { err = v.Admits(entry.Pull, len(body)) })
 	if err != nil {
+		h.Manager.ReportUnconfirmed(entry.Pull, event.Template, cmd, err)
 		return reject("full", http.StatusServiceUnavailable, err)
 	}
 	switch err := h.Manager.Store.Enqueue(ctx, entry, webhook); {
@@ -72,6 +73,7 @@ func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) 
 		_, _ = io.WriteString(w, "Ignoring a duplicate of a pending or recent delivery\n")
 		return "duplicate"
 	case err != nil:
+		h.Manager.ReportUnconfirmed(entry.Pull, event.Template, cmd, err)
 		return reject("unavailable", http.StatusServiceUnavailable, fmt.Errorf("the lock cluster did not confirm the webhook: %w", err))
 	}
 	_, _ = io.WriteString(w, "Processing...\n")

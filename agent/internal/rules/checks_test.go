@@ -1,0 +1,115 @@
+package rules_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/lockcluster/lockcluster/agent/internal/rules"
+	"github.com/lockcluster/lockcluster/compat"
+)
+
+func (s scenario) expectChecks(p *pull, plan, policy, apply checkState) {
+	s.t.Helper()
+	got := [...]checkState{p.checks[rules.CheckPlan].state, p.checks[rules.CheckPolicy].state, p.checks[rules.CheckApply].state}
+	if want := [...]checkState{plan, policy, apply}; got != want {
+		s.t.Fatalf("plan, policy and apply check: got %v, want %v", got, want)
+	}
+}
+
+// lostAutoplan pauses the agent, without a takeover, until Atlantis has passed the checks of a new pull request.
+func (s scenario) lostAutoplan(dir string) *pull {
+	p := s.open(dir)
+	s.run(8 * time.Second)
+	s.a.resumes = s.now.Add(9500 * time.Millisecond)
+	s.within(time.Minute, "the false check", func() bool { return p.checks[rules.CheckApply].state == unfounded })
+	return p
+}
+
+func TestLateAutoplanFailsItsChecks(t *testing.T) {
+	s := busy(t)
+	p := s.open("x")
+	s.run(8 * time.Second)
+	s.outage = s.now.Add(5 * time.Second)
+	s.expect(p, "plan x@1", "~could not be stored in time")
+	s.expectChecks(p, corrected, absent, corrected)
+}
+
+func TestPausedAgentCorrectsTheApplyCheck(t *testing.T) {
+	s := busy(t)
+	for _, dir := range []string{"u", "v", "w", "x", "y", "z"} { // the write is lost, or waits in the socket
+		p := s.lostAutoplan(dir)
+		s.within(6*time.Second, "the correction", func() bool { return p.checks[rules.CheckApply].state == corrected })
+		s.expect(p, "plan "+dir+"@1", "~0/0 projects")
+	}
+}
+
+func TestFormerOwnerReportsItsChecks(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	p.push(script{work: 2 * time.Minute})
+	s.run(time.Second)
+	s.a.resumes = s.now.Add(3 * time.Minute)
+	s.run(12 * time.Second)
+	s.expectChecks(p, absent, absent, corrected)
+	s.run(150 * time.Second)
+	s.expectChecks(p, unfounded, absent, unfounded)
+	s.run(30 * time.Second)
+	s.expectChecks(p, unfounded, absent, corrected) // the successor's plan justifies the first
+}
+
+func TestCorrectionYieldsToANewerResult(t *testing.T) {
+	for name, disturb := range map[string]func(scenario){
+		"refused": func(s scenario) { s.forgeOutage = s.now.Add(time.Minute) },
+		"slow":    func(s scenario) { s.forgeDelay = time.Minute },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := busy(t)
+			p := s.open("x")
+			disturb(s)
+			s.run(8 * time.Second)
+			s.outage = s.now.Add(5 * time.Second)
+			s.run(10 * time.Second)
+			s.say(p, "plan")
+			s.expect(p, "plan x@1", "plan x@1", "~could not be stored in time")
+			s.expectChecks(p, truthful, absent, corrected) // a plan does not reset the apply check
+		})
+	}
+}
+
+func TestRefusalFailsOnlyAnIncompleteApply(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	s.freeze = "year end"
+	s.say(p, "apply")
+	s.expect(p, "~the apply requested by `developer` was refused, and nothing ran: year end")
+	s.expectChecks(p, truthful, absent, corrected)
+
+	s.write(p, p.head, results{"x": compat.Applied})
+	p.checks[rules.CheckApply] = check{state: truthful}
+	s.say(p, "version", "apply")
+	s.expect(p, "~year end")
+	s.expectChecks(p, truthful, absent, truthful)
+}
+
+func TestDeathAfterTheResultGetsANotice(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	p.comment("plan", script{ending: stepFails, postHook: time.Hour})
+	s.run(5 * time.Second)
+	s.a.kill()
+	s.expect(p, "~If a check stays pending")
+	s.expectChecks(p, corrected, absent, absent)
+}
+
+// An acknowledged write must never let Atlantis merge, or pass the apply check for some of the projects.
+func TestConcealment(t *testing.T) {
+	for status, from := range map[compat.ProjectPlanStatus]rules.Concealment{
+		compat.PolicyCheckPassed: rules.ConcealPolicies, compat.PolicyCheckErrored: rules.ConcealPolicies,
+		compat.Planned: rules.ConcealUnapplied, compat.PlanErrored: rules.ConcealUnapplied,
+		compat.PlannedNoChanges: rules.ConcealAutoplan, compat.Applied: rules.ConcealAutoplan,
+	} {
+		if projects := []compat.ProjectStatus{{Status: status}}; !from.Covers(projects) || (from - 1).Covers(projects) {
+			t.Errorf("status %d is not concealed from %d on", status, from)
+		}
+	}
+}
