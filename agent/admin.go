@@ -3,12 +3,14 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
@@ -145,38 +147,80 @@ func (a Admin) Pulls(ctx context.Context) ([]Pull, error) {
 	if err != nil {
 		return nil, err
 	}
-	waits, err := a.waits(ctx)
+	waits, err := a.waits(ctx, "")
 	if err != nil {
 		return nil, err
 	}
 	pulls := []Pull{}
 	for _, id := range known(v) {
-		p, state := Pull{Repo: id.Repo, Pull: id.Number, Host: id.Host, Inbox: len(v.Inbox[id])}, states[id]
-		if owner, ok := v.OwnerOf(id); ok {
-			p.Owner = owner.Name
-		}
-		p.Priority, p.Waits = state.Priority().String(), append([]Wait{}, waits[id]...)
-		for _, r := range v.Replicas {
-			if r.Boot == state.Seal.Holder && r.Name != p.Owner {
-				p.PlanCopies++
-			}
-		}
-		takenOver := p.Owner != "" && state.Ownership == v.Owners[id].Revision
-		p.Running, p.Waiting = []string{}, waiting(v.Inbox[id], &state)
-		if takenOver {
-			p.Running = state.InFlight()
-		}
-		p.State, p.Reason = describe(p, &state, takenOver, statuses[id])
-		if slices.Contains(unreadable, id) {
-			p.State, p.Reason = StateNeedsPlan, "its record cannot be read: a new plan replaces it"
-		}
-		pulls = append(pulls, p)
+		r := pullRecords{id, states[id], slices.Contains(unreadable, id), statuses[id], waits[id]}
+		pulls = append(pulls, r.summary(v))
 	}
 	return pulls, nil
 }
 
-func (a Admin) waits(ctx context.Context) (map[ledger.PullID][]Wait, error) {
-	queues, err := a.store.Client.Queues(ctx, a.store.Namespace, "", lockcluster.QueueLengthMax)
+// pullRecords is what is stored about a pull request outside the view.
+type pullRecords struct {
+	id         ledger.PullID
+	state      ledger.State
+	unreadable bool // state is empty for that reason
+	status     ledger.Status
+	waits      []Wait
+}
+
+func (r *pullRecords) summary(v *ledger.View) Pull {
+	p := Pull{
+		Repo: r.id.Repo, Pull: r.id.Number, Host: r.id.Host, Inbox: len(v.Inbox[r.id]), Priority: r.state.Priority().String(),
+		Waits: append([]Wait{}, r.waits...), Running: []string{}, Waiting: []string{},
+	}
+	if owner, ok := v.OwnerOf(r.id); ok {
+		p.Owner = owner.Name
+	}
+	if r.copyHolder(v) != "" {
+		p.PlanCopies = 1
+	}
+	if r.takenOver(v) {
+		p.Running = r.state.InFlight()
+	}
+	for _, c := range r.waiting(v) {
+		p.Waiting = append(p.Waiting, c.Command)
+	}
+	p.State, p.Reason = describe(p, &r.state, r.takenOver(v), r.status)
+	if r.unreadable {
+		p.State, p.Reason = StateNeedsPlan, "its record cannot be read: a new plan replaces it"
+	}
+	return p
+}
+
+// takenOver reports whether a running owner has written the state.
+func (r *pullRecords) takenOver(v *ledger.View) bool {
+	_, owned := v.OwnerOf(r.id)
+	return owned && r.state.Ownership == v.Owners[r.id].Revision
+}
+
+// copyHolder returns the running replica, other than the owner, that has confirmed a copy of the plans.
+func (r *pullRecords) copyHolder(v *ledger.View) string {
+	for _, replica := range v.Replicas {
+		if replica.Boot == r.state.Seal.Holder && replica.Boot != v.Owners[r.id].Boot {
+			return replica.Name
+		}
+	}
+	return ""
+}
+
+// waiting returns the webhooks that Atlantis has not been given.
+func (r *pullRecords) waiting(v *ledger.View) (commands []PullCommand) {
+	for _, e := range v.Inbox[r.id] {
+		if e.Order == "" && e.Command != ledger.NameLabels && !slices.ContainsFunc(r.state.Running, func(c ledger.Command) bool { return c.Received == e.Revision }) {
+			commands = append(commands, PullCommand{Command: cmp.Or(e.Command, "webhook"), State: "waiting", Since: e.Received.UTC()})
+		}
+	}
+	return commands
+}
+
+// waits returns the waiters of a lock, or with "" of all locks.
+func (a Admin) waits(ctx context.Context, lock string) (map[ledger.PullID][]Wait, error) {
+	queues, err := a.store.Client.Queues(ctx, a.store.Namespace, lock, lockcluster.QueueLengthMax)
 	waits := map[ledger.PullID][]Wait{}
 	for _, q := range queues {
 		holder := "nobody"
@@ -189,17 +233,6 @@ func (a Admin) waits(ctx context.Context) (map[ledger.PullID][]Wait, error) {
 		}
 	}
 	return waits, err
-}
-
-// waiting returns the labels of the webhooks that Atlantis has not been given.
-func waiting(inbox []ledger.Entry, s *ledger.State) []string {
-	labels := []string{}
-	for _, e := range inbox {
-		if e.Order == "" && e.Command != ledger.NameLabels && !slices.ContainsFunc(s.Running, func(c ledger.Command) bool { return c.Received == e.Revision }) {
-			labels = append(labels, cmp.Or(e.Command, "webhook"))
-		}
-	}
-	return labels
 }
 
 func describe(p Pull, s *ledger.State, takenOver bool, status ledger.Status) (state, reason string) {
@@ -218,8 +251,6 @@ func describe(p Pull, s *ledger.State, takenOver bool, status ledger.Status) (st
 		return StateBusy, "finishing " + s.Finishing[0]
 	case p.Inbox > 0:
 		return StateBusy, "delivering events"
-	case len(s.Notices) > 0:
-		return StateBusy, "posting a notice"
 	case len(s.Todo) > 0:
 		return StateNeedsPlan, "will be planned: " + s.Todo[0].Why
 	case len(p.Waits) > 0:
@@ -242,21 +273,40 @@ func known(v *ledger.View) []ledger.PullID {
 
 // find returns the pull request named REPO#NUMBER or HOST/REPO#NUMBER.
 func (a Admin) find(ctx context.Context, name string) (ledger.PullID, *ledger.View, error) {
-	if _, number, _ := strings.Cut(name, "#"); number == "" || strings.Trim(number, "0123456789") != "" {
-		return ledger.PullID{}, nil, invalid("%s is no pull request: use REPO#NUMBER, for example acme/infra#14", strconv.Quote(name))
+	if _, _, err := splitPull(name); err != nil {
+		return ledger.PullID{}, nil, err
 	}
 	v, err := a.store.View(ctx)
 	if err != nil {
 		return ledger.PullID{}, nil, err
 	}
-	ids := slices.DeleteFunc(known(v), func(id ledger.PullID) bool { return id.String() != name && id.Host+"/"+id.String() != name })
+	id, err := choose(known(v), name)
+	return id, v, err
+}
+
+// splitPull splits a pull request's name at the "#".
+func splitPull(name string) (path string, number int, err error) {
+	path, digits, _ := strings.Cut(name, "#")
+	number, err = strconv.Atoi(digits)
+	if err != nil || strings.Trim(digits, "0123456789") != "" || path == "" || len(name) > lockcluster.NameSizeMax || !utf8.ValidString(name) {
+		return "", 0, invalid("%.200q is no pull request: use REPO#NUMBER, for example acme/infra#14", name)
+	}
+	return path, number, nil
+}
+
+// ErrUnknownPull means that the agents have no record of a pull request.
+var ErrUnknownPull = errors.New("the agents know no pull request")
+
+// choose returns the one pull request with that name. It overwrites ids.
+func choose(ids []ledger.PullID, name string) (ledger.PullID, error) {
+	ids = slices.DeleteFunc(ids, func(id ledger.PullID) bool { return id.String() != name && id.Host+"/"+id.String() != name })
 	switch len(ids) {
 	case 0:
-		return ledger.PullID{}, nil, fmt.Errorf("the agents know no pull request %q: \"lockcluster pulls list\" shows those they do", name)
+		return ledger.PullID{}, fmt.Errorf("%w %q: \"lockcluster pulls list\" shows those they do", ErrUnknownPull, name)
 	case 1:
-		return ids[0], v, nil
+		return ids[0], nil
 	}
-	return ledger.PullID{}, nil, invalid("%s exists on several hosts: name one, as in %s/%s", name, ids[0].Host, name)
+	return ledger.PullID{}, invalid("%s exists on several hosts: name one, as in %s/%s", name, ids[0].Host, name)
 }
 
 // Move gives a pull request, named REPO#NUMBER, to a replica, and waits until that one owns it. With an empty

@@ -27,6 +27,8 @@ const (
 	formMax     = 16 << 10 // bytes
 )
 
+var errBusy = errors.New("too many concurrent requests: try again")
+
 // Config connects the console to its node.
 type Config struct {
 	// Read returns the cluster's status, and the locks or waiters that the query selects.
@@ -115,7 +117,7 @@ func (h *handler) show(r *http.Request, v *view) (err error) {
 	case h.busy <- struct{}{}:
 		defer func() { <-h.busy }()
 	case <-ctx.Done():
-		return errors.New("too many concurrent requests: try again")
+		return errBusy
 	}
 	if v.Page, err = h.Read(ctx, v.Query); err != nil {
 		return err

@@ -106,3 +106,14 @@ func (s *Store) historyWrites(ctx context.Context, id PullID, h *history) ([]loc
 	name, value := historyName(id), encode(h.events)
 	return []lockcluster.Request{s.put(historyPrefix+name, value), s.put(summaryPrefix+name, encode(summary{Pull: id, Size: len(value)}))}, nil
 }
+
+// WithHistory returns the pull requests with that repository and number that have a history, one for each host.
+func (s *Store) WithHistory(ctx context.Context, repo string, number int) (ids []PullID, err error) {
+	docs, err := s.Client.ListDocuments(ctx, s.books(), summaryPrefix+historyName(PullID{Repo: repo, Number: number}))
+	for i := range docs {
+		if sum, err := decode[summary](&docs[i]); err == nil {
+			ids = append(ids, sum.Pull)
+		}
+	}
+	return ids, err
+}

@@ -97,3 +97,22 @@ func (s *Store) Save(ctx context.Context, f Fence, state *State, done ...Entry) 
 		state.revision = revisionOf(doc) // an attempt with an unknown outcome had succeeded
 	}
 }
+
+// ViewOf reads a view with the replicas, the inbox and the owner of one pull request. Its parts are of different moments.
+func (s *Store) ViewOf(ctx context.Context, id PullID) (*View, error) {
+	v := newView()
+	for _, prefix := range []string{entryPrefix, replicaPrefix} {
+		docs, err := s.Client.ListDocuments(ctx, s.books(), prefix)
+		if err != nil {
+			return nil, err
+		}
+		for i := range docs {
+			v.add(&docs[i])
+		}
+	}
+	owner, err := s.get(ctx, ownerPrefix+id.Key())
+	if owner != nil {
+		v.add(owner)
+	}
+	return v, err
+}

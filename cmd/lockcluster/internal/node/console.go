@@ -2,11 +2,14 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/auth"
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/fsm/state"
 	"github.com/lockcluster/lockcluster/rpc/client"
@@ -47,11 +50,25 @@ func (r *runner) page(ctx context.Context, q console.Query) (console.Page, error
 
 // connect returns a client of this node for a user of the console. It has that user's token, never the node's certificate.
 func (r *runner) connect(token string) (*client.Client, error) {
+	return r.dialSelf(token, (*auth.Certificates).UserConfig)
+}
+
+func (r *runner) dialSelf(token string, secure func(*auth.Certificates) *tls.Config) (*client.Client, error) {
 	cfg := client.Config{Endpoints: []string{r.settings.GRPCAddr}, FixedEndpoints: true, Unary: true, ExactValues: true, Token: token}
 	if certs := r.security.certificates; certs != nil {
-		cfg.TLS = certs.UserConfig()
+		cfg.TLS = secure(certs)
 	}
 	return client.New(cfg)
+}
+
+// api returns the HTTP API for viewers of all namespaces. The node reads a pull request with its own certificate.
+func (r *runner) api() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/", r.migration.api())
+	mux.Handle("/api/enhanced-locks/pull", console.PullAPI(func() (*client.Client, error) {
+		return r.dialSelf("", (*auth.Certificates).AdminConfig)
+	}))
+	return mux
 }
 
 // locksOnPage returns the query's page of locks, oldest first, and the number of all that match.

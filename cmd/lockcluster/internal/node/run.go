@@ -250,7 +250,7 @@ func (r *runner) start() (err error) {
 	// Redis servers of the cluster need that.
 	r.server, err = rpc.Open(rpc.Config{
 		GRPCAddr: s.GRPCAddr, HTTPAddr: s.HTTPAddr, Certificates: r.security.certificates, Users: r.security.users, OpenMetrics: s.OpenMetrics, Logger: r.logger, Registerer: r.registry, Gatherer: r.registry,
-		API: r.migration.api(), Console: console.New(console.Config{Read: r.page, Connect: r.connect}), Budget: memory,
+		API: r.api(), Console: console.New(console.Config{Read: r.page, Connect: r.connect}), Budget: memory,
 		Debug: func() bool { return r.migration.options.Load().Features[bridge.FeatureDebug] },
 	}, r.system(reservations, readings))
 	if err != nil {
