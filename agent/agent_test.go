@@ -21,7 +21,7 @@ func TestTwoReplicas(t *testing.T) {
 	f.await(second, other.Name, agent.StateReady) // the least loaded replica
 
 	owner.Kill()
-	first.Expect("planning again, because the plan files were lost")
+	first.ExpectNotice(textReplanning, textFilesLost)
 	first.Expect("Plan made")
 	first.Comment("atlantis apply -d a").Expect("Apply complete!")
 	f.ExpectApplied(first.Change("a"))

@@ -118,6 +118,7 @@ func BenchmarkQueueHandoff(b *testing.B) {
 		timeUntil(b, hold.Reached)
 		times = append(times, time.Since(start))
 		hold.Release()
+		next.ExpectNotice(textTurn)
 		awaitChecked(b, next)
 		holder = next
 	}

@@ -114,13 +114,13 @@ func TestStaleCopiesAreNeverApplied(t *testing.T) {
 	f.SendTo(b.URL)
 	planned := len(f.Ran(atlantistest.Plan))
 	for _, project := range []string{"replanned", "pushed", "unstored"} {
-		pulls[project].Expect("planning again")
+		pulls[project].ExpectNotice(textReplanning)
 		if !strings.Contains(pulls[project].Reply(), "1 to add") {
 			t.Errorf("%s was not planned again", project)
 		}
 	}
-	pulls["applying"].Expect("outcome is unknown")
-	pulls["applying"].Comment("atlantis apply").Expect("apply was refused")
+	pulls["applying"].ExpectNotice(textApplyUnknown)
+	pulls["applying"].Comment("atlantis apply").ExpectNotice(textApplyRefused)
 	pulls["unlocked"].Comment("atlantis apply -d unlocked").Expect("Error")
 	pulls["intact"].Comment("atlantis apply").Expect("Apply complete!")
 	f.ExpectApplied(pulls["applying"].Change("applying"), pulls["intact"].Change("intact"))
@@ -154,7 +154,7 @@ func TestLostAndDamagedCopies(t *testing.T) {
 		}
 	}
 	owner.Kill()
-	pull.Expect("planning again")
+	pull.ExpectNotice(textReplanning)
 	pull.Expect("Plan made")
 }
 

@@ -52,7 +52,7 @@ func TestApplyDuringAPlanIsRefused(t *testing.T) {
 	planning.Release()
 	pull.Expect("1 to add")
 	hook.Release()
-	pull.Expect("apply was refused", "requested before the current plan")
+	pull.ExpectNotice(textApplyRefused, "requested before the current plan")
 	f.ExpectApplied()
 	pull.ExpectUnmerged()
 
@@ -81,9 +81,9 @@ func TestInterruptedApplyBehindAPolicyCheck(t *testing.T) {
 	applying.Wait()
 	owner.Kill()
 
-	pull.Expect(textApplyUnknown)
+	pull.ExpectNotice(textApplyUnknown)
 	f.await(pull, other.Name, agent.StateApplyUnknown)
-	pull.Comment("atlantis apply -d b").Expect("apply was refused", textApplyUnknown)
+	pull.Comment("atlantis apply -d b").ExpectNotice(textApplyRefused, textApplyUnknown)
 	f.ExpectApplied(pull.Change("a"), pull.Change("b"))
 	f.expectPlanCount(3)
 	pull.ExpectUnmerged()

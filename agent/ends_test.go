@@ -37,7 +37,7 @@ func TestPlanWithoutResultIsNotRepeated(t *testing.T) {
 	owner, other := f.sides(pull)
 
 	owner.Kill()
-	pull.Expect(textReplanning)
+	pull.ExpectNotice(textReplanning)
 	pull.Expect("1 to add", "0 to destroy")
 	f.await(pull, other.Name, agent.StateReady)
 	pull.Comment("atlantis apply").Expect("1 added")
@@ -57,6 +57,7 @@ func TestQueueRepeatsTheTargetedPlan(t *testing.T) {
 	waiter.Comment("atlantis plan -d a -- -target=terraform_data.change").Expect(position(1))
 
 	holder.Close()
+	waiter.ExpectNotice(textTurn)
 	waiter.Expect("Ran Plan for dir: `a`", "1 to add")
 	f.await(waiter, "a", agent.StateReady)
 	f.expectRan(atlantistest.Plan, holder.Change("a"), waiter.Change("a"))
@@ -106,7 +107,7 @@ func TestPlanThatEndsDuringAPauseIsDiscarded(t *testing.T) {
 
 	f.await(pull, "a", agent.StateNeedsPlan)
 	pull.Comment("atlantis apply")
-	pull.SkipTo("apply was refused")
+	pull.SkipTo(textApplyRefused)
 	f.expectNoApply(pull, "a")
 	f.ExpectApplied()
 	expectCheckedPlan(pull.Comment("atlantis plan"))
@@ -129,7 +130,7 @@ func TestFinishedApplyIsNotReportedAsInterrupted(t *testing.T) {
 	owner.Kill()
 	f.await(pull, other.Name, agent.StateReady)
 	pull.Comment("atlantis help").Expect("Terraform Pull Request Automation") // the next reply: no notice, no plan
-	if check := pull.Forge.Status("atlantis/apply"); check.State != "success" {
+	if check := pull.Forge.Status(applyCheck); check.State != "success" {
 		t.Errorf("the apply check is %+v", check)
 	}
 	f.ExpectApplied(pull.Change("a"))
@@ -223,6 +224,7 @@ func TestQueueHandsOffWithPolicyChecks(t *testing.T) {
 	var changes []string
 	for n, pull := range pulls {
 		if n > 0 {
+			pull.ExpectNotice(textTurn)
 			expectCheckedPlan(pull)
 		}
 		f.expectHolder(pull, "a")
@@ -256,7 +258,7 @@ func TestDeclinedUnlockKeepsThePlaceInTheQueue(t *testing.T) {
 			f.await(waiter, "a", agent.StateNeedsPlan)
 			f.Open("a").Expect(position(2))
 			holder.Close()
-			f.expectTurn(waiter, "a")
+			f.expectHandoff(waiter, "a")
 		})
 	}
 }

@@ -32,7 +32,7 @@ func TestFreezeRefusesTheAppliesOfHolders(t *testing.T) {
 		t.Errorf("maintenance list:\n%s", list)
 	}
 	for _, comment := range []string{"atlantis apply -d b", "atlantis apply", "atlantis state -d b rm x.y"} {
-		p.Comment(comment).Expect("was refused", "ann froze workspace default at 20", "year end")
+		p.Comment(comment).ExpectNotice(textRefused, "`ann` froze `workspace default` at 20", "year end")
 		f.await(p, "a", agent.StateReady)
 	}
 	for _, request := range []string{

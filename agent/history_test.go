@@ -116,7 +116,7 @@ func (h history) tookEffect(p pullHistory, e sentEvent) bool {
 		return superseded || strings.Contains(h.journal, fmt.Sprintf("plan %s %d.", p.projects[0], e.version))
 	case e.command == "unlock":
 		return replied("have been unlocked")
-	case strings.HasPrefix(e.command, "apply") && (replied("an apply was interrupted") || replied("apply was refused")):
+	case strings.HasPrefix(e.command, "apply") && (replied(textApplyUnknown) || replied(textApplyRefused)):
 		return true
 	}
 	return strings.Contains(h.journal, " "+e.id+" ")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -124,7 +125,7 @@ func TestSingleProcessWithBoltDB(t *testing.T) {
 	p.Expect("Plan made")
 	f.SendTo(f.start("b").URL)
 	owner.Kill()
-	p.Expect("planning again")
+	p.ExpectNotice(textReplanning)
 	p.Expect("Plan made")
 	p.Comment("atlantis apply -d a").Expect("Apply complete!")
 	f.ExpectApplied(p.Change("a"))
@@ -143,7 +144,7 @@ func TestLostQuorumPlansNothingAgain(t *testing.T) {
 		pulls[project].Expect("Plan made")
 		owners[project] = f.await(pulls[project], "", agent.StateReady).Owner
 	}
-	_, event, err := f.Repo.Open(map[string]string{"c/main.tf": "# late\n"})
+	late, event, err := f.Repo.Open(map[string]string{"c/main.tf": "# late\n"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,6 +163,10 @@ func TestLostQuorumPlansNothingAgain(t *testing.T) {
 		})
 	}
 	webhooks.Wait()
+	testutil.WaitFor(t, patience, func() bool { return len(late.Comments()) > 0 })
+	if notice := late.Comments()[0].Body; !strings.Contains(notice, textUnconfirmed) || !strings.Contains(notice, "may still run") {
+		t.Errorf("the notice during the outage is %q", notice)
+	}
 	<-over
 	for _, n := range followers {
 		n.Start(t)

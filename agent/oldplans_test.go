@@ -20,12 +20,6 @@ import (
 
 // Each test in this file covers one way in which replicas without an agent apply or merge what nobody has reviewed.
 
-const (
-	textReplanning   = "planning again, because"
-	textFilesLost    = "the plan files were lost"
-	textApplyUnknown = "its outcome is unknown"
-)
-
 // expectNoApply fails the test if a project can be applied. A refused apply and a policy approval write statuses
 // that Atlantis takes for applicable, so it tries again after each. It waits for rest, because an apply behind a
 // failed command is refused whatever the status is.
@@ -100,12 +94,12 @@ func TestFormerOwnerDeletesItsOldPlans(t *testing.T) {
 	f.atlantisFlags = nil
 	f.start("b")
 	f.run("pulls", "move", nameOf(pull), "--to=b")
-	pull.Expect(textReplanning)
+	pull.ExpectNotice(textReplanning)
 	pull.Expect("Ran Plan for 2 projects")
 	f.run("locks", "release", projectLockKey("b"), "--pull=1")
 
 	f.run("pulls", "move", nameOf(pull), "--to=a")
-	pull.Expect(textReplanning)
+	pull.ExpectNotice(textReplanning)
 	pull.Expect("Ran Plan for dir: `a`")
 	if got := plannedProjects(t, planDir); !slices.Equal(got, []string{"a"}) {
 		t.Fatalf("plan files for %q, want only the new one for a", got)
@@ -133,9 +127,9 @@ func TestFormerOwnersCommandsAreFenced(t *testing.T) {
 	}
 	f.SendTo(f.start("b").URL)
 	former.Signal(syscall.SIGSTOP)
-	pulls[0].Expect(textApplyUnknown)
+	pulls[0].ExpectNotice(textApplyUnknown)
 	pulls[0].Comment("atlantis plan").Expect("Plan made")
-	pulls[1].Expect(textReplanning)
+	pulls[1].ExpectNotice(textReplanning)
 	pulls[1].Expect("Plan made")
 	pulls[2].Expect("have been unlocked")
 	pulls[2].Comment("atlantis plan").Expect("Plan made")
@@ -175,12 +169,12 @@ func TestRunStepsNeedAPlanWhenFilesAreLost(t *testing.T) {
 	second := f.start("b")
 	f.SendTo(second.URL)
 	first.stop(t)
-	pull.Expect(textReplanning)
+	pull.ExpectNotice(textReplanning)
 	pull.Expect(`unknown command "plan"`)
 	f.awaitPull(pull, func(p agent.Pull) bool {
 		return p.State == agent.StateNeedsPlan && strings.HasPrefix(p.Reason, textFilesLost)
 	})
-	pull.Comment("atlantis apply -d a").Expect("apply was refused", textFilesLost, "atlantis plan")
+	pull.Comment("atlantis apply -d a").ExpectNotice(textApplyRefused, textFilesLost, "atlantis plan")
 	f.ExpectApplied()
 
 	second.stop(t)
@@ -213,7 +207,7 @@ func TestFailedStatusReadNeedsAPlan(t *testing.T) {
 		f.nodes.All[0].Signal(syscall.SIGCONT)
 		pull.Expect(reply)
 		f.await(pull, "a", agent.StateNeedsPlan)
-		pull.Expect("could not be stored in time")
+		pull.ExpectNotice(textNotStored)
 		f.expectNoApply(pull, project)
 	}
 
@@ -227,38 +221,6 @@ func TestFailedStatusReadNeedsAPlan(t *testing.T) {
 	pull.Comment("atlantis plan -d b").Expect("Plan made")
 	failRead(atlantistest.Apply, "b", "Apply complete!", "did not answer in time: try again")
 	f.ExpectApplied(pull.Change("a"), pull.Change("b"))
-}
-
-// Atlantis passes the apply check of an autoplan whose result it cannot store. The agent fails it again.
-func TestUnstoredAutoplanFailsTheApplyCheck(t *testing.T) {
-	testutil.Long(t)
-	t.Parallel()
-	f := newFleet(t, atlantistest.Options{RunSteps: true})
-	f.start("a")
-	hold := f.Hold(atlantistest.Plan, "a")
-	pull := f.Open("a")
-	expectCheck := func(state, description string) {
-		t.Helper()
-		testutil.WaitFor(t, patience, func() error {
-			if got := pull.Forge.Status("atlantis/apply"); got.State != state || !strings.Contains(got.Description, description) {
-				return fmt.Errorf("the apply check is %+v, want %s with %q", got, state, description)
-			}
-			return nil
-		})
-	}
-	hold.Wait()
-	f.nodes.All[0].Signal(syscall.SIGSTOP)
-	hold.Release()
-	expectCheck("success", "0/0")
-	f.nodes.All[0].Signal(syscall.SIGCONT)
-	expectCheck("failure", "")
-	pull.Expect("Plan made")
-	pull.Expect("could not be stored in time", "0/0")
-
-	pull.Comment("atlantis plan").Expect("Plan made")
-	pull.Comment("atlantis apply -d a").Expect("Apply complete!")
-	expectCheck("success", "1/1")
-	f.ExpectApplied(pull.Change("a"))
 }
 
 func TestReleaseFromOutsideNeedsAPlan(t *testing.T) {
@@ -315,11 +277,11 @@ workflows:
 	first.Kill()
 	for _, pull := range pulls {
 		f.await(pull, "b", agent.StateApplyUnknown)
-		pull.Expect(textApplyUnknown)
+		pull.ExpectNotice(textApplyUnknown)
 	}
 
-	pulls[0].Comment("atlantis import -d a x.y id").Expect("import was refused", textApplyUnknown)
-	pulls[0].Comment("atlantis state -d a rm x.y").Expect("state was refused", textApplyUnknown)
+	pulls[0].Comment("atlantis import -d a x.y id").ExpectNotice("import"+textRefused, textApplyUnknown)
+	pulls[0].Comment("atlantis state -d a rm x.y").ExpectNotice("state"+textRefused, textApplyUnknown)
 	if status, body := second.api(t, "apply", pulls[0], "a"); status != http.StatusConflict || !strings.Contains(body, textApplyUnknown) {
 		t.Errorf("/api/apply: %d %s", status, body)
 	}

@@ -33,6 +33,13 @@ func (f *fleet) expectTurn(p *atlantistest.Pull, projects ...string) {
 	f.expectHolder(p, projects...)
 }
 
+// expectHandoff is [fleet.expectTurn] for a waiter, whose plan is announced.
+func (f *fleet) expectHandoff(p *atlantistest.Pull, projects ...string) {
+	f.t.Helper()
+	p.ExpectNotice(textTurn)
+	f.expectTurn(p, projects...)
+}
+
 func (f *fleet) expectHolder(p *atlantistest.Pull, projects ...string) {
 	f.t.Helper()
 	locks, err := f.replica(f.await(p, "", agent.StateReady).Owner).Locks()
@@ -66,17 +73,17 @@ func TestQueuePlansEachInTurn(t *testing.T) {
 	f.awaitPull(pulls[4], func(got agent.Pull) bool { return len(got.Waits) == 1 && got.Waits[0].Position == 2 })
 
 	pulls[0].Close()
-	f.expectTurn(pulls[1], "a")
+	f.expectHandoff(pulls[1], "a")
 	if plans := f.Ran(atlantistest.Plan); plans[len(plans)-1] != pulls[1].Change("a") {
 		t.Fatalf("planned %q, want %s last", plans, pulls[1].Change("a"))
 	}
 	owner, _ := f.sides(pulls[1])
 	owner.Kill() // it has the holder and some waiters
-	pulls[1].Expect("planning again")
+	pulls[1].ExpectNotice(textReplanning)
 	f.expectTurn(pulls[1], "a")
 	pulls[1].Comment("atlantis unlock")
 	for _, pull := range pulls[4:] {
-		f.expectTurn(pull, "a")
+		f.expectHandoff(pull, "a")
 		pull.Close()
 	}
 	f.expectPlanCount(3 + 2 + 6)
@@ -109,10 +116,11 @@ workflows: {w: {plan: {steps: [{run: '[ "$PULL_NUM" != 4 ] && rig-step plan'}]}}
 	}
 
 	holder.Close()
+	failing.ExpectNotice(textTurn)
 	failing.Expect("exit status 1")
-	f.expectTurn(labelled, "a")
+	f.expectHandoff(labelled, "a")
 	labelled.Close()
-	f.expectTurn(plain, "a")
+	f.expectHandoff(plain, "a")
 }
 
 // With automerge a refusal discards the other plans, so a pull request waits for all its directories together.
@@ -142,7 +150,7 @@ func TestQueueWithAutomergeAndOverlaps(t *testing.T) {
 				return i >= 0 && len(listed[i].Waits) == 0 && slices.Contains(f.Ran(atlantistest.Plan), pulls[next].Change(sets[next][0])) &&
 					slices.Contains(f.Ran(atlantistest.Plan), pulls[next].Change(sets[next][1]))
 			})
-			f.expectTurn(pulls[next], sets[next]...)
+			f.expectHandoff(pulls[next], sets[next]...)
 		}
 		for _, project := range sets[next] {
 			pulls[next].Comment("atlantis apply -d " + project).Expect("Apply complete!")
@@ -164,7 +172,7 @@ func TestQueueReportsDeadlock(t *testing.T) {
 	f.expectTurn(second, "b")
 	first.Push("b").Expect(position(1))
 	second.Push("a").Expect(position(1)) // the cycle closes when it takes b again
-	second.Expect("left the queue (deadlock)", "#1", "#2")
+	second.ExpectNotice("left the queue (deadlock)", "#1", "#2")
 	second.Comment("atlantis unlock")
-	f.expectTurn(first, "a", "b")
+	f.expectHandoff(first, "a", "b")
 }

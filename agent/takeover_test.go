@@ -61,7 +61,10 @@ func TestInterruptedApplyWaitsForAPerson(t *testing.T) {
 	}{
 		"Atlantis killed, resumed": {
 			func(t *testing.T, r *replica) { r.signalAtlantis(t, syscall.SIGKILL) },
-			func(f *fleet, p *atlantistest.Pull) { f.run("pulls", "resume", nameOf(p)) },
+			func(f *fleet, p *atlantistest.Pull) {
+				f.run("pulls", "resume", nameOf(p))
+				p.ExpectNotice(textReplanning)
+			},
 		},
 		"agent killed, planned": {
 			func(_ *testing.T, r *replica) { r.Kill() },
@@ -82,12 +85,13 @@ func TestInterruptedApplyWaitsForAPerson(t *testing.T) {
 			f.await(pull, other.Name, agent.StateApplyUnknown)
 			hold.Release()
 			testutil.WaitFor(t, patience, owner.Exited)
-			pull.Expect("Apply Error", textApplyUnknown)
-			pull.Comment("atlantis apply -d a").Expect("apply was refused", textApplyUnknown)
+			pull.ExpectNotice(textApplyUnknown)
+			f.awaitCheck(pull, applyCheck, "failure")
+			pull.Comment("atlantis apply -d a").ExpectNotice(textApplyRefused, textApplyUnknown)
 
 			f.start(owner.Name) // its old files change nothing
 			f.run("pulls", "move", nameOf(pull))
-			pull.Comment("atlantis apply -d a").Expect("apply was refused", textApplyUnknown)
+			pull.Comment("atlantis apply -d a").ExpectNotice(textApplyRefused, textApplyUnknown)
 			f.await(pull, owner.Name, agent.StateApplyUnknown)
 			if plans := f.Ran(atlantistest.Plan); len(plans) != 1 {
 				t.Fatalf("planned %q without a person", plans)
@@ -115,7 +119,7 @@ func TestCommandWaitsForTheEndOfAReplan(t *testing.T) {
 	owner, _ := f.sides(pull)
 	hold := f.Hold(atlantistest.Plan, "a")
 	owner.Kill()
-	pull.Expect(textReplanning)
+	pull.ExpectNotice(textReplanning)
 	hold.Wait()
 	pull.Comment("atlantis plan")
 	f.Forge.DelayStatuses(300 * time.Millisecond)
@@ -151,14 +155,14 @@ workflows:
 	hold := f.Hold(atlantistest.Plan, "b")
 	owner.Kill()
 	pull.Comment("infra apply -d b") // before the takeover
-	pull.Expect("lockcluster: ")
-	pull.Expect("apply was refused", "being planned again")
+	pull.ExpectNotice(textReplanning)
+	pull.ExpectNotice(textApplyRefused, "being planned again")
 	pull.Expect("dir: `c`", "Plan by "+fakeforge.Author+" with ()")
 	hold.Wait()
 	pull.Comment("infra apply -d c") // during the last plan
 	hold.Release()
 	pull.Expect("dir: `b`", targetedPlan)
-	pull.Expect("apply was refused", "requested before the current plan")
+	pull.ExpectNotice(textApplyRefused, "requested before the current plan")
 	f.await(pull, other.Name, agent.StateReady)
 	if got, want := f.Ran(atlantistest.Plan)[before:], []string{pull.Change("c"), pull.Change("b")}; !slices.Equal(got, want) {
 		t.Errorf("planned %q again, want %q", got, want)
@@ -195,14 +199,13 @@ func TestDrainMoveAndCancel(t *testing.T) {
 	applying.Release()
 	pull.Expect("Apply complete!")
 	f.run("replicas", "drain", "a")
-	pull.Expect(textReplanning)
+	pull.ExpectNotice(textReplanning)
 
 	// Cancel overtakes and drops a comment that waits for the agent's own plan.
 	planning.Wait()
 	pull.Comment("atlantis plan -d b").Comment("atlantis cancel")
-	if replies := pull.Expect() + pull.Expect(); !strings.Contains(replies, cancelled) || !strings.Contains(replies, "was not run, because it was cancelled") {
-		t.Fatalf("want the reply to cancel and a notice, in any order:\n%s", replies)
-	}
+	pull.ExpectNotice("was not run, because it was cancelled")
+	pull.Expect(cancelled)
 	planning.Release()
 	pull.Expect("Plan made")
 	f.await(pull, "b", agent.StateReady)
@@ -217,7 +220,7 @@ func TestDrainMoveAndCancel(t *testing.T) {
 	f.expectCommandFailure("is drained", "pulls", "move", nameOf(pull), "--to=a")
 	f.run("replicas", "drain", "a", "--undo")
 	f.run("pulls", "move", nameOf(pull), "--to=a")
-	pull.Expect(textReplanning)
+	pull.ExpectNotice(textReplanning)
 	pull.Expect("Plan made")
 	f.expectReplicas("a ready 1", "b ready 1")
 	f.ExpectApplied(pull.Change("a"))
@@ -241,7 +244,7 @@ func TestRestoredBackupNeedsAPlanByAPerson(t *testing.T) {
 	f.await(pull, "a", agent.StateReady)
 
 	f.run("cluster", "snapshot", "restore", backup, "--yes")
-	pull.Comment("atlantis apply -d a").Expect("apply was refused", "atlantis plan")
+	pull.Comment("atlantis apply -d a").ExpectNotice(textApplyRefused, "atlantis plan")
 	f.await(pull, "a", agent.StateNeedsPlan)
 	f.ExpectApplied(pull.Change("a"))
 	if plans := f.Ran(atlantistest.Plan); len(plans) != 1 {
@@ -265,12 +268,13 @@ func TestGitLabThroughTwoAgents(t *testing.T) {
 
 	hold := f.Hold(atlantistest.Plan, "a")
 	owner.Kill()
-	first.Expect(textReplanning)
+	first.ExpectNotice(textReplanning)
 	hold.Wait()
 	first.Comment("atlantis apply")
 	hold.Release()
 	first.Expect("1 to add")
-	first.Expect("apply was refused")
+	first.ExpectNotice(textApplyRefused)
+	f.awaitCheck(first, applyCheck, "failed")
 	first.Comment("atlantis apply").Expect("Apply complete!")
 	f.ExpectApplied(first.Change("a"))
 	first.ExpectMerged()

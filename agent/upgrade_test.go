@@ -79,7 +79,7 @@ func TestRollingUpdateFromRelease(t *testing.T) {
 			})
 		}
 		f.await(unknown, owner, agent.StateApplyUnknown)
-		unknown.Comment("atlantis apply").Expect("apply was refused", textApplyUnknown)
+		unknown.Comment("atlantis apply").Expect("was refused", textApplyUnknown) // in the form of either version
 		f.expectPlanCount(plans)
 	}
 	moveAll := func(to string) {
@@ -127,10 +127,11 @@ func TestRollingUpdateFromRelease(t *testing.T) {
 	f.expectPlanCount(plans)
 	holder.Close()
 	for _, pull := range waiters {
-		f.expectTurn(pull, "held")
+		f.expectHandoff(pull, "held")
 		pull.Close()
 	}
 	f.run("pulls", "resume", nameOf(unknown))
+	unknown.ExpectNotice(textReplanning)
 	f.expectTurn(unknown, "unknown")
 	f.expectCommandFailure("is running no command", "pulls", "interrupt", nameOf(unknown)) // no longer refused for a version
 }

@@ -268,6 +268,7 @@ func TestInbox(t *testing.T) {
 	if stored < ledger.PullEntriesMax || stored == 2*ledger.PullEntriesMax {
 		t.Errorf("stored %d webhooks, want about %d", stored, ledger.PullEntriesMax)
 	}
+	pull.ExpectNotice("was not run, because too many commands are waiting")
 	second := f.Open("a") // is not affected
 	if pulls, err := f.pulls(); err != nil || len(pulls) != 2 || pulls[0].Inbox != stored || pulls[1].Inbox != 1 {
 		t.Errorf("want %d webhooks for #1 and one for #%d: %+v (error: %v)", stored, second.Number, pulls, err)

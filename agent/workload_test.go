@@ -271,7 +271,7 @@ func (u *developer) deliver(e sentEvent) (replied func() bool, err error) {
 		u.poll("an acknowledgement", func() bool { return u.Forge.Send(u.t.Context(), u.Forge.Webhook(), e.Event).Err == nil })
 }
 
-// exchange delivers an event and waits for the next comment of Atlantis.
+// exchange delivers an event and waits for the next reply.
 func (u *developer) exchange(e sentEvent) error {
 	replied, err := u.deliver(e)
 	if err != nil {
@@ -280,9 +280,10 @@ func (u *developer) exchange(e sentEvent) error {
 	return u.poll(fmt.Sprintf("a reply on #%d to %q (delivery %s)", u.pull.Number, e.command, e.ID), replied)
 }
 
+// repliesAfter omits the notices that say that a command may still run.
 func (u *developer) repliesAfter(comments int) (replies []string) {
 	for _, c := range u.pull.Comments()[comments:] {
-		if c.Author == fakeforge.Bot {
+		if c.Author == fakeforge.Bot && !strings.Contains(c.Body, textWaiting) && !strings.Contains(c.Body, textUnconfirmed) {
 			replies = append(replies, c.Body)
 		}
 	}

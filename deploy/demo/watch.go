@@ -42,8 +42,8 @@ func (d *demo) send(ctx context.Context, replica string, event fakeforge.Event) 
 	return d.forge.Send(ctx, d.forge.Webhook(), event).Err
 }
 
-// gist matches the parts of Atlantis's comments that are shown.
-var gist = regexp.MustCompile(`(?m)^Ran (Plan|Apply).*|^Plan: .*|^Apply complete.*|lockcluster: [^"\n]*`)
+// gist matches the parts of the comments that are shown.
+var gist = regexp.MustCompile(`(?m)^Ran (Plan|Apply).*|^Plan: .*|^Apply complete.*|^Planning again.*`)
 
 // awaitComment prints new comments until one contains text.
 func (d *demo) awaitComment(ctx context.Context, text string) error {

@@ -45,10 +45,13 @@ func (r *Rig) Hold(step Step, project string) *Hold {
 	return h
 }
 
+// Hook returns the step of the pull request's pre-workflow hook.
+func (p *Pull) Hook() Step { return Step("hook" + strconv.Itoa(p.Number)) }
+
 // HoldHook stops the pull request's next command in its pre-workflow hook. It needs [Options.Hooks].
 func (p *Pull) HoldHook() *Hold {
 	p.rig.t.Helper()
-	return p.rig.Hold(Step("hook"+strconv.Itoa(p.Number)), "default")
+	return p.rig.Hold(p.Hook(), "default")
 }
 
 // Reached reports whether a run has reached the hold, and has not been released.

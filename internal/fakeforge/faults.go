@@ -104,5 +104,8 @@ func (f *Forge) serveComment(w http.ResponseWriter, r *http.Request) {
 }
 
 func refuse(w http.ResponseWriter, status int) {
+	if status == http.StatusTooManyRequests {
+		w.Header().Set("Retry-After", "1")
+	}
 	respond(w, status, object{"message": http.StatusText(status)})
 }
