@@ -6,6 +6,7 @@
 //	front    the Redis server that Atlantis connects to
 //	web      the HTTP port: webhooks, pages, API
 //	forge    the webhooks and comments of each forge
+//	vcs      the forges' APIs: notices, failed checks, whether a pull request is open
 //	ledger   replicas, owners, inbox and states in the cluster
 //	rules    delivery, takeover, re-planning and the queue, as a pure state machine
 //	owner    claims pull requests and executes the rules
@@ -76,6 +77,8 @@ type Config struct {
 	ArchiveMiB, ArchivesMiB int
 	// PriorityLabels gives the priority in the queues to pull requests with these labels. The highest counts.
 	PriorityLabels map[string]lockcluster.Priority
+	// KeepClosedLocks stops all replicas from asking the forge for closed pull requests and releasing their locks.
+	KeepClosedLocks bool
 }
 
 func invalid(format string, args ...any) error { return configError{fmt.Errorf(format, args...)} }

@@ -122,7 +122,7 @@ func (r *replica) start(ctx, alive context.Context, store *ledger.Store, disk *c
 		return err
 	}
 	self := ledger.Replica{
-		Name: r.Name, Boot: rand.Text(), PublicKey: r.peers.PublicKey, Started: time.Now(), Level: ledger.Level,
+		Name: r.Name, Boot: rand.Text(), PublicKey: r.peers.PublicKey, Started: time.Now(), Level: ledger.Level, KeepClosed: r.KeepClosedLocks,
 		Disks: disk.IDs(), Paths: strings.TrimSpace(r.settings.DataDir + " " + r.settings.PlanDir),
 	}
 	if err := awaitCluster(ctx, r.Log, func() (err error) {

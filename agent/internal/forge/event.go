@@ -34,6 +34,7 @@ type Event struct {
 	// Only DeliveryID is set then.
 	Number   int
 	Action   Action
+	Reopened bool     // set on GitHub and GitLab, where a reopening is [Other]; elsewhere it is [Updated]
 	User     string   // on Azure DevOps, the pull request's author
 	Comment  string   // as passed to Atlantis's comment parser
 	Labels   []string // nil if the payload has no such field, empty if there are none

@@ -102,8 +102,10 @@ func parseGitHub(w Webhook) (Event, error) {
 		}
 		e, err := githubPull(GitHub, p.Pull.Base.Repo, p.Pull.Number, p.Sender.Login, p.Pull.Labels)
 		switch p.Action {
-		case "opened", "ready_for_review", "synchronize": // Atlantis ignores "reopened"
+		case "opened", "ready_for_review", "synchronize":
 			e.Action = Updated
+		case "reopened":
+			e.Reopened = true
 		case "closed":
 			e.Action = Closed
 		}

@@ -84,6 +84,8 @@ func parseGitLab(w Webhook) (Event, error) {
 		switch action := m.Attributes.Action; {
 		case action == "open", action == "update" && (m.Attributes.OldRev != "" || ready):
 			e.Action = Updated
+		case action == "reopen":
+			e.Reopened = true
 		case action == "merge", action == "close":
 			e.Action = Closed
 		}

@@ -50,6 +50,7 @@ func TestParse(t *testing.T) {
 			want := forge.Event{
 				DeliveryID: "id-1", Host: "git.example.test", Repo: s.repo, Number: number,
 				Action: s.action, User: "dev", Comment: s.comment, Labels: s.labels, Template: got.Template,
+				Reopened: s.action == forge.Other && strings.Contains(s.String(), "reopen"),
 			}
 			if w.Forge != s.forge || string(w.Body) != s.body || !reflect.DeepEqual(got, want) {
 				t.Fatalf("%s event\n got %+v\nwant %+v", w.Forge, got, want)
@@ -63,6 +64,7 @@ func TestParse(t *testing.T) {
 				t.Errorf("the template has %d bytes", size)
 			}
 
+			want.Reopened = false
 			comment, err := stored(t, got.Template).Comment("other", "atlantis plan")
 			if err != nil {
 				t.Fatal(err)

@@ -44,6 +44,12 @@ const (
 	OrderPriority Order = "priority"
 	// OrderInterrupt ends the plan that runs under the generation in Argument. It needs [LevelInterrupt].
 	OrderInterrupt Order = "interrupt"
+	// OrderVerify adds the checks in Argument, separated by commas, to [State.Suspect].
+	OrderVerify Order = "verify"
+	// OrderRelease reports that the forge has confirmed the close for the [Inquiry] in Argument. It needs [LevelClosed].
+	OrderRelease Order = "release"
+	// OrderForget cleans up as after a close, on an operator's word. It needs [LevelClosed].
+	OrderForget Order = "forget"
 )
 
 // Entry is a webhook or an order in the inbox.
@@ -68,7 +74,7 @@ func (e Entry) chunkKeys() (keys []string) {
 	return keys
 }
 
-// Enqueue stores a webhook. The entry needs Pull, and may have Urgent, Command and Delivery.
+// Enqueue stores a webhook, and voids the pull request's [Inquiry]. The entry needs Pull, and may have Urgent, Command and Delivery.
 func (s *Store) Enqueue(ctx context.Context, e Entry, w forge.Webhook) error {
 	body := w.Body
 	w.Body = nil
@@ -83,7 +89,7 @@ func (s *Store) Enqueue(ctx context.Context, e Entry, w forge.Webhook) error {
 	isNew := []lockcluster.Condition{unchanged(entryPrefix+e.Name, 0), unchanged(seenPrefix+e.Name, 0)}
 	for n, key := range slices.Backward(e.chunkKeys()) { // a request holds one chunk; the first comes with the entry
 		chunk := s.put(key, stored[n*chunkSize:min(len(stored), (n+1)*chunkSize)])
-		requests := []lockcluster.Request{chunk, s.put(entryPrefix+e.Name, encode(e))}
+		requests := []lockcluster.Request{chunk, s.put(entryPrefix+e.Name, encode(e)), s.remove(inquiryKey(e.Pull))}
 		if n > 0 {
 			chunk.TTL = chunkAge
 			requests = []lockcluster.Request{chunk}

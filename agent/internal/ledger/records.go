@@ -31,6 +31,7 @@ const (
 	statePrefix   = "state/"
 	bodyPrefix    = "body/"
 	seenPrefix    = "seen/"
+	inquiryPrefix = "inquiry/"
 )
 
 // PullID identifies a pull request as Atlantis does.
@@ -75,25 +76,27 @@ func (id PullID) Validate() error {
 
 // Replica is a running agent. Its record expires unless it is renewed.
 type Replica struct {
-	Name      string
-	Boot      string   // random for each process
-	Address   string   // where other agents connect
-	PublicKey []byte   // of its certificate for other agents
-	Disks     []string // ids of its directories
-	Paths     string   // of its directories; plans are carried only between equal ones
-	Version   string   // of Atlantis
-	Started   time.Time
-	Since     time.Time // when the record was last created, by the replica's clock
-	Stopping  bool      `json:",omitempty"`
-	Level     int       `json:",omitempty"`
+	Name       string
+	Boot       string   // random for each process
+	Address    string   // where other agents connect
+	PublicKey  []byte   // of its certificate for other agents
+	Disks      []string // ids of its directories
+	Paths      string   // of its directories; plans are carried only between equal ones
+	Version    string   // of Atlantis
+	Started    time.Time
+	Since      time.Time // when the record was last created, by the replica's clock
+	Stopping   bool      `json:",omitempty"`
+	Level      int       `json:",omitempty"`
+	KeepClosed bool      `json:",omitempty"` // see [View.ReleasesClosed]
 }
 
 // Levels of the protocol between agents. An agent consumes unknown orders and erases unknown fields of a state, so
 // those that matter are used only when all replicas have their level.
 const (
 	LevelInterrupt = 1
+	LevelClosed    = 2
 	// Level is that of this agent.
-	Level = LevelInterrupt
+	Level = LevelClosed
 )
 
 // Owner assigns a pull request to one process. Without Boot it has been released, and Name is the preferred successor.
@@ -126,7 +129,7 @@ const (
 	NameAutoplan = "autoplan" // only a label: its command is a plan
 	NameRequest  = "request"  // an API plan or a "Discard"
 	NameClose    = "close"
-	NameLabels   = "labels" // stored for the pull request's labels; Atlantis ignores it
+	NameLabels   = "labels" // stored for the pull request's labels, or a reopening; Atlantis ignores it
 )
 
 // Label returns the command's name in listings and in the inbox. It has no arguments, which can hold secrets.
@@ -156,9 +159,6 @@ type Notice struct {
 	User string    `json:",omitempty"` // if set, the text explains why this user's apply failed
 	At   time.Time `json:",omitzero"`  // zero: stored by an agent that does not quote users' text
 }
-
-// OrderVerify adds the checks in Argument, separated by commas, to [State.Suspect].
-const OrderVerify Order = "verify"
 
 // Seal names an archive of a pull request's files.
 type Seal struct {

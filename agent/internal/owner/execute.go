@@ -69,6 +69,8 @@ func (p *pull) perform(ctx context.Context, effect rules.Effect) (_ rules.Event,
 		err = p.leave(ctx, e.Ticket)
 	case rules.Release:
 		_, err = store.Write(ctx, fence, lockcluster.Release{Namespace: store.Namespace, Text: e.Lock.Key.Text(), Guard: lockcluster.Guard{Token: e.Lock.Token}})
+	case rules.ReleaseClosed:
+		return p.releaseClosed(ctx, e)
 	case rules.Sync:
 		err = p.m.Mirror.Sync(ctx, store)
 	case rules.HandOver:

@@ -56,6 +56,7 @@ func (p *pull) Writing() (done func()) {
 // Stored implements [front.Pull].
 func (p *pull) Stored(s front.Stored) {
 	written, _ := compat.DecodePullStatus(s.Written) // an unreadable one has no plan
+	p.reportFailures(written.Projects)
 	p.observe(rules.Stored{Projects: written.Projects, Index: s.Index, Released: s.Released, Discarded: s.Discarded})
 }
 

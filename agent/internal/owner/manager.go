@@ -56,6 +56,7 @@ type Manager struct {
 	calls    apiCalls
 	viewers  atomic.Int64  // requests for the page of a lock
 	replans  chan struct{} // one token for each plan of the agent's own
+	failures chan failure  // for the poller
 
 	unconfirmed unconfirmed
 
@@ -67,7 +68,7 @@ type Manager struct {
 
 // New returns a manager that owns nothing before [Manager.Run].
 func New(cfg Config) *Manager {
-	m := &Manager{Config: cfg, replans: make(chan struct{}, replansMax), pulls: map[ledger.PullID]*pull{}}
+	m := &Manager{Config: cfg, replans: make(chan struct{}, replansMax), failures: make(chan failure, failuresMax), pulls: map[ledger.PullID]*pull{}}
 	m.unconfirmed.keys = map[string]struct{}{}
 	cfg.Metrics.observe(m)
 	return m
@@ -78,6 +79,8 @@ func (m *Manager) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	tasks.Go(func() { m.claim(ctx) })
+	tasks.Go(func() { m.sweepHistories(ctx) })
+	tasks.Go(func() { m.pollClosed(ctx) })
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	for ticked := false; ; {

@@ -22,6 +22,7 @@ const (
 	notPosted    Outcome = "not-posted"
 	tookOver     Outcome = "took-over"
 	ordered      Outcome = "ordered"
+	released     Outcome = "released"
 )
 
 // record adds an event to the history, which the next save stores.

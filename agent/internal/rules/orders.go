@@ -31,7 +31,7 @@ func (p *Pull) obey() {
 		return
 	}
 	e := p.view.Inbox[i]
-	if e.Order != ledger.OrderOwn && e.Order != ledger.OrderVerify {
+	if e.Order != ledger.OrderOwn && e.Order != ledger.OrderVerify && e.Order != ledger.OrderRelease {
 		p.record(named(string(e.Order)), ordered, shownArgument(e))
 	}
 	var then []Effect
@@ -48,6 +48,10 @@ func (p *Pull) obey() {
 		if len(p.State.Todo) == 0 {
 			p.State.NeedsPlan = "" // the plans stay discarded
 		}
+	case ledger.OrderRelease:
+		then = p.obeyRelease(e)
+	case ledger.OrderForget:
+		p.obeyForget(e)
 	case ledger.OrderVerify:
 		p.suspect(strings.Split(e.Argument, ",")...)
 	case ledger.OrderInterrupt:

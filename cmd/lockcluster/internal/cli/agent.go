@@ -67,6 +67,7 @@ running commands. It exits with status 1 if Atlantis exits: have it restarted.`,
 	fs.IntVar(&f.ArchiveMiB, "archive-mib", agent.DefaultArchiveMiB, "largest copy of a pull request's files or of a provider, in `MiB`")
 	fs.IntVar(&f.ArchivesMiB, "archives-mib", agent.DefaultArchivesMiB, "disk space for all copies on this replica, in `MiB`")
 	fs.StringArrayVar(&f.labels, "priority-label", nil, "`LABEL=PRIORITY` queues pull requests with that label as low, high or critical; repeatable")
+	fs.BoolVar(&f.KeepClosedLocks, "keep-closed-locks", false, "do not poll the forge to release the locks of closed pull requests; affects all replicas")
 	fs.BoolVar(&f.RedactStoredCredentials, "redact-stored-credentials", false, "remove the forge token from the URLs that Atlantis stores")
 	fs.BoolVar(&f.redisOnly, "redis-only", false, "serve only Redis, as a sidecar of a single Atlantis")
 	fs.StringVar(&f.redisAddr, "redis-addr", "127.0.0.1:6379", "`address` to serve with --redis-only")
@@ -83,7 +84,7 @@ func (f *agentFlags) check(cmd *cobra.Command, words []string) error {
 	case f.redisOnly && len(words) > 0:
 		return usagef("--redis-only starts no Atlantis: remove the command, or the flag")
 	case f.redisOnly:
-		ignored, mode = []string{"name", "listen", "advertise", "grace", "stop-timeout", "adopt", "archive-mib", "archives-mib", "priority-label"},
+		ignored, mode = []string{"name", "listen", "advertise", "grace", "stop-timeout", "adopt", "archive-mib", "archives-mib", "priority-label", "keep-closed-locks"},
 			"has no effect with --redis-only"
 	case len(words) == 0:
 		return usagef("give Atlantis's command after the flags: lockcluster agent --endpoints HOST:PORT -- atlantis server FLAGS")

@@ -15,7 +15,8 @@ import (
 
 func (a *app) pullsCommand() *cobra.Command {
 	return group(&cobra.Command{Use: "pulls", Short: "List and direct the replicas' pull requests"},
-		a.pullsListCommand(), a.pullsShowCommand(), a.pullsMoveCommand(), a.pullsInterruptCommand(), a.pullsResumeCommand(), a.pullsPriorityCommand())
+		a.pullsListCommand(), a.pullsShowCommand(), a.pullsMoveCommand(), a.pullsInterruptCommand(), a.pullsResumeCommand(), a.pullsPriorityCommand(),
+		a.pullsForgetCommand())
 }
 
 func (a *app) pullsListCommand() *cobra.Command {
