@@ -16,6 +16,8 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/forge"
 )
 
+const githubJSON = "application/vnd.github.v3+json"
+
 // credentials returns the headers that Atlantis sends with each request to this forge.
 func (e *endpoint) credentials(ctx context.Context) (http.Header, error) {
 	if e.App.ID != 0 {
@@ -43,7 +45,7 @@ func (e *endpoint) credentials(ctx context.Context) (http.Header, error) {
 }
 
 func githubHeader(authorization string) http.Header {
-	return http.Header{"Authorization": {authorization}, "Accept": {"application/vnd.github.v3+json"}, "X-Github-Api-Version": {"2022-11-28"}}
+	return http.Header{"Authorization": {authorization}, "Accept": {githubJSON}, "X-Github-Api-Version": {"2022-11-28"}}
 }
 
 func basic(user, password string) string {
@@ -92,7 +94,8 @@ func (e *endpoint) installationToken(ctx context.Context) (string, error) {
 		next.installation = all[0].ID
 	}
 	path := fmt.Sprintf("/app/installations/%d/access_tokens", next.installation)
-	err = e.do(ctx, request{op: opToken, method: http.MethodPost, path: path, header: githubHeader("Bearer " + signed), decode: into(&next)})
+	header := http.Header{"Authorization": {"Bearer " + signed}, "Accept": {githubJSON}}
+	err = e.do(ctx, request{op: opToken, method: http.MethodPost, path: path, header: header, decode: into(&next)})
 	if err != nil {
 		return "", err
 	}

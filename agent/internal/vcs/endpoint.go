@@ -90,7 +90,7 @@ func (e *endpoint) attempt(ctx context.Context, r request) (result, error) {
 		}
 	}
 	req.Header.Set("User-Agent", "lockcluster")
-	if r.body != nil {
+	if r.method == http.MethodPost {
 		req.Header.Set("Content-Type", "application/json")
 	}
 	select {
