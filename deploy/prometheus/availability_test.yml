@@ -199,3 +199,28 @@ tests:
             exp_annotations:
               summary: Agent a cannot copy plans to another replica
               description: A takeover would have to plan again. The agent's log has the reason.
+
+  - name: the forge refuses one comment, later all, while most reads succeed
+    interval: 1m
+    input_series:
+      - series: lockcluster_agent_forge_requests_total{instance="a",operation="comment",result="refused"}
+        values: 0 1x28 2+1x25
+      - series: lockcluster_agent_forge_requests_total{instance="a",operation="comment",result="ok"}
+        values: 0x55
+      - series: lockcluster_agent_forge_requests_total{instance="a",operation="read",result="ok"}
+        values: 0+5x55
+      - series: lockcluster_agent_forge_requests_total{instance="a",operation="read",result="timeout"}
+        values: 0+1x55
+      - series: lockcluster_agent_forge_requests_total{instance="a",operation="read",result="not-found"}
+        values: 0+9x55
+    alert_rule_test:
+      - eval_time: 49m
+        alertname: ForgeRequestsFailing
+        exp_alerts: []
+      - eval_time: 51m
+        alertname: ForgeRequestsFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, operation: comment}
+            exp_annotations:
+              summary: Most comment requests of agent a to the forge fail
+              description: Notices, corrections of checks, or releases of closed pull requests' locks are delayed. The agent's log has the reason.
