@@ -263,11 +263,12 @@ groups:
       # A 404 is left out: it is the normal response for a deleted repository.
       - alert: ForgeRequestsFailing
         expr: |
-          sum by (instance, operation) (increase(lockcluster_agent_forge_requests_total{result=~"timeout|rate-limited|refused|error|not-sent"}[15m]))
+          sum by (instance, operation)
+            (increase(lockcluster_agent_forge_requests_total{result=~"timeout|rate-limited|refused|error|not-sent"}[15m]))
             > sum by (instance, operation) (increase(lockcluster_agent_forge_requests_total{result="ok"}[15m]))
         for: 20m
         labels:
           severity: warning
         annotations:
           summary: Most {{ $labels.operation }} requests of agent {{ $labels.instance }} to the forge fail
-          description: Notices, corrections of checks, or releases of closed pull requests' locks are delayed. The agent's log has the reason.
+          description: Notices, corrections of checks, or lock releases are delayed. The agent's log has the reason.

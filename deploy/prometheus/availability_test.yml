@@ -223,4 +223,4 @@ tests:
           - exp_labels: {severity: warning, instance: a, operation: comment}
             exp_annotations:
               summary: Most comment requests of agent a to the forge fail
-              description: Notices, corrections of checks, or releases of closed pull requests' locks are delayed. The agent's log has the reason.
+              description: Notices, corrections of checks, or lock releases are delayed. The agent's log has the reason.
