@@ -22,6 +22,8 @@ func (p *Pull) handOver() {
 		p.do(Sync{}, ReadStatus{})
 	case p.Phase == Leaving && p.missingCopy().Holder == "" && !p.poster.worthWaiting(p.now) && !p.corrector.worthWaiting(p.now):
 		p.Phase = Gone
+		p.record(ledger.Command{}, handedOver, "to "+p.successor())
+		p.save()
 		p.do(HandOver{p.successor()})
 	}
 }

@@ -21,6 +21,7 @@ const (
 	checksFailed Outcome = "checks-failed"
 	notPosted    Outcome = "not-posted"
 	tookOver     Outcome = "took-over"
+	handedOver   Outcome = "handed-over"
 	ordered      Outcome = "ordered"
 	released     Outcome = "released"
 )
@@ -54,6 +55,9 @@ func (p *Pull) recordResult(cmd ledger.Command, projects []compat.ProjectStatus)
 	}
 	if len(parts) == 0 {
 		parts = []string{"no project"}
+	}
+	if blocked := p.flight.blocked; len(blocked) > 0 {
+		outcome, parts = queued, append([]string{"for " + blocked[0].Text()}, parts...)
 	}
 	p.record(cmd, outcome, strings.Join(parts, ", "))
 }

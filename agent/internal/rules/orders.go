@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -65,7 +66,7 @@ func (p *Pull) obey() {
 
 func shownArgument(e ledger.Entry) string {
 	if e.Order == ledger.OrderMove || e.Order == ledger.OrderPriority {
-		return e.Argument
+		return "to " + cmp.Or(e.Argument, "that of the labels")
 	}
 	return ""
 }

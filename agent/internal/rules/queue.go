@@ -26,9 +26,6 @@ func (b Blocked) apply(p *Pull) {
 	}
 	if writer := p.flight.writer(); writer != nil && isPlan(writer.Command) {
 		cmd := writer.Command
-		if len(p.flight.blocked) == 1 {
-			p.record(cmd, queued, "for "+b.Key.Text())
-		}
 		cmd.Why, cmd.Tries = textTurn, 0
 		q.Commands = schedule(q.Commands, cmd)
 	}

@@ -135,6 +135,11 @@ func (p *Pull) land(s Status) {
 			p.fail(s.Index)
 			p.record(j.Command, noResult, "Atlantis stored no result: its comment or its log says why")
 		}
+		if j.Name == forge.Unlock && len(s.Locks) == 0 && len(p.State.Queue.Waits) == 0 {
+			p.record(j.Command, succeeded, "it holds no lock")
+		} else if j.Name == forge.Unlock {
+			p.record(j.Command, failed, "it still holds or waits for a lock")
+		}
 		if j.Pushed && j.Tries > 0 { // the former owner's autoplan may have ended meanwhile
 			p.suspect(CheckApply)
 		}
