@@ -137,6 +137,10 @@ func (r *replica) start(ctx, alive context.Context, store *ledger.Store, disk *c
 		Store: store, Mirror: mirror, Self: self, Grace: r.Grace, Disk: disk, Settings: r.settings, Metrics: owner.NewMetrics(r.registry), Log: r.Log,
 		Carrier: carry.New(r.archives, self, mirror, r.peers), PriorityLabels: r.PriorityLabels, VCS: vcs.New(r.settings.VCS, r.registry),
 	})
+	if !r.manager.VCS.Usable() {
+		r.Log.Warn("cannot read Atlantis's forge credentials or allowlist: notices appear as unknown commands, no check is corrected " +
+			"and a lost close keeps its locks: set them for the agent, not in a wrapper of Atlantis")
+	}
 	version, err := r.startAtlantis(ctx, alive)
 	if err != nil {
 		return err

@@ -15,8 +15,6 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/vcs"
 )
 
-const bitbucketCloudURL = "https://api.bitbucket.org"
-
 // Settings are those of Atlantis's settings that concern the agent. They include secrets.
 type Settings struct {
 	Port int    // the user's --port, or 0
@@ -119,7 +117,7 @@ func (s *sources) forges() (forge.Accounts, []login) {
 		GitHub:    account("gh", "-webhook-secret", "-hostname", "github.com"),
 		GitLab:    account("gitlab", "-webhook-secret", "-hostname", "gitlab.com"),
 		Gitea:     account("gitea", "-webhook-secret", "-base-url", "https://gitea.com"),
-		Bitbucket: account("bitbucket", "-webhook-secret", "-base-url", bitbucketCloudURL),
+		Bitbucket: account("bitbucket", "-webhook-secret", "-base-url", forge.BitbucketCloudURL),
 		Azure:     account("azuredevops", "-webhook-password", "-hostname", "dev.azure.com"),
 	}
 	if accounts.Azure != nil {

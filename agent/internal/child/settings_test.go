@@ -116,3 +116,13 @@ func TestSettingsRefused(t *testing.T) {
 		}
 	}
 }
+
+// Only the forge client needs these settings, so they prevent no start.
+func TestForgeSettingsOfAWrapperAreOptional(t *testing.T) {
+	for _, hidden := range []string{"ATLANTIS_REPO_ALLOWLIST=*", "ATLANTIS_VCS_STATUS_NAME=prod"} {
+		s, err := ReadSettings([]string{"env", hidden, "atlantis", "server", "--gh-user=bot", "--gh-token=t"}, nil)
+		if err != nil || len(s.VCS.Accounts) > 0 {
+			t.Errorf("%s: %d accounts, error %v", hidden, len(s.VCS.Accounts), err)
+		}
+	}
+}

@@ -10,8 +10,10 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/vcs"
 )
 
-// vcs returns the settings with which Atlantis calls the forges' APIs.
+// vcs returns the settings with which Atlantis calls the forges' APIs, or none if one of them cannot be interpreted.
+// The agent also runs without them.
 func (s *sources) vcs(forges forge.Accounts) vcs.Config {
+	known := len(s.errs)
 	eitherCase := func(name string) string { return cmp.Or(s.env[name], s.env[strings.ToLower(name)]) }
 	cfg := vcs.Config{
 		Allowlist:  s.get("repo-allowlist"),
@@ -34,7 +36,7 @@ func (s *sources) vcs(forges forge.Accounts) vcs.Config {
 			}
 		case kind == forge.GitHub:
 			a.TokenFile = s.get("gh-token-file")
-		case kind == forge.BitbucketServer && a.Address == bitbucketCloudURL:
+		case kind == forge.BitbucketServer && a.Address == forge.BitbucketCloudURL:
 			a.Forge, a.User = forge.BitbucketCloud, cmp.Or(s.get("bitbucket-api-user"), a.User)
 		}
 		cfg.Accounts = append(cfg.Accounts, a)
@@ -44,5 +46,9 @@ func (s *sources) vcs(forges forge.Accounts) vcs.Config {
 	add(forge.Gitea, "gitea", forges.Gitea)
 	add(forge.BitbucketServer, "bitbucket", forges.Bitbucket)
 	add(forge.Azure, "azuredevops", forges.Azure)
+	if len(s.errs) > known {
+		s.errs = s.errs[:known]
+		return vcs.Config{}
+	}
 	return cfg
 }

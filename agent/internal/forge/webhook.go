@@ -61,26 +61,28 @@ type Webhook struct {
 
 // Header names, in canonical form.
 const (
-	contentType       = "Content-Type"
-	githubEvent       = "X-Github-Event"
-	githubDelivery    = "X-Github-Delivery"
-	githubSignature   = "X-Hub-Signature-256"
-	hubSignature      = "X-Hub-Signature" // Bitbucket's, and GitHub's older one
-	gitlabEvent       = "X-Gitlab-Event"
-	gitlabDelivery    = "Idempotency-Key"
-	gitlabToken       = "X-Gitlab-Token"
-	giteaEvent        = "X-Gitea-Event"
-	giteaEventType    = "X-Gitea-Event-Type"
-	giteaDelivery     = "X-Gitea-Delivery"
-	giteaSignature    = "X-Gitea-Signature"
-	bitbucketEvent    = "X-Event-Key"
-	cloudDelivery     = "X-Request-Uuid"
-	serverDelivery    = "X-Request-Id"
-	azureRequest      = "Request-Id"
-	azureActivity     = "X-Vss-Activityid"
-	formEncoded       = "application/x-www-form-urlencoded"
-	bitbucketCloudURL = "https://api.bitbucket.org"
+	contentType     = "Content-Type"
+	githubEvent     = "X-Github-Event"
+	githubDelivery  = "X-Github-Delivery"
+	githubSignature = "X-Hub-Signature-256"
+	hubSignature    = "X-Hub-Signature" // Bitbucket's, and GitHub's older one
+	gitlabEvent     = "X-Gitlab-Event"
+	gitlabDelivery  = "Idempotency-Key"
+	gitlabToken     = "X-Gitlab-Token"
+	giteaEvent      = "X-Gitea-Event"
+	giteaEventType  = "X-Gitea-Event-Type"
+	giteaDelivery   = "X-Gitea-Delivery"
+	giteaSignature  = "X-Gitea-Signature"
+	bitbucketEvent  = "X-Event-Key"
+	cloudDelivery   = "X-Request-Uuid"
+	serverDelivery  = "X-Request-Id"
+	azureRequest    = "Request-Id"
+	azureActivity   = "X-Vss-Activityid"
+	formEncoded     = "application/x-www-form-urlencoded"
 )
+
+// BitbucketCloudURL is the value of --bitbucket-base-url that selects Bitbucket Cloud.
+const BitbucketCloudURL = "https://api.bitbucket.org"
 
 // keptHeaders lists the headers that identify each forge, its event and its delivery.
 var keptHeaders = map[Kind][]string{
@@ -124,7 +126,7 @@ func (a Accounts) account(forge Kind) *Account {
 	case Azure:
 		return a.Azure
 	case BitbucketCloud, BitbucketServer:
-		if b := a.Bitbucket; b != nil && (b.BaseURL == "" || b.BaseURL == bitbucketCloudURL) == (forge == BitbucketCloud) {
+		if b := a.Bitbucket; b != nil && (b.BaseURL == "" || b.BaseURL == BitbucketCloudURL) == (forge == BitbucketCloud) {
 			return b
 		}
 	}

@@ -33,7 +33,7 @@ func replyOf(err error) rules.Reply {
 // post makes one attempt to show a notice in a pull request.
 func (m *Manager) post(ctx context.Context, id ledger.PullID, t forge.Template, n ledger.Notice) rules.Reply {
 	err := m.VCS.Comment(ctx, forgePull(id, t), rules.Comment(n, time.Now()))
-	if (errors.Is(err, vcs.ErrNoCredentials) || errors.Is(err, vcs.ErrOtherHost)) && !t.IsZero() {
+	if (errors.Is(err, vcs.ErrNoCredentials) || errors.Is(err, vcs.ErrUnauthorized)) && !t.IsZero() {
 		err = m.postThroughAtlantis(ctx, t, n.Text)
 	}
 	if err != nil {

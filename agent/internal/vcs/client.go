@@ -40,6 +40,9 @@ var (
 	ErrOtherHost     = errors.New("the pull request is not on the forge that Atlantis is configured for")
 )
 
+// ErrUnauthorized means that the forge does not know the token. A wrapper may give Atlantis another one.
+var ErrUnauthorized = errors.New("HTTP 401: the forge rejects the token")
+
 const maxDescription = 140 // characters; GitHub rejects more
 
 var commitID = regexp.MustCompile(`^[0-9A-Za-z]+$`)
@@ -90,6 +93,9 @@ func New(cfg Config, registry prometheus.Registerer) *Client {
 	}
 	return c
 }
+
+// Usable reports whether the client has credentials for any forge.
+func (c *Client) Usable() bool { return len(c.remotes) > 0 }
 
 func newAPI(e *endpoint) api {
 	switch e.Forge {

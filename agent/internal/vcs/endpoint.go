@@ -114,6 +114,7 @@ func (e *endpoint) attempt(ctx context.Context, r request) (result, error) {
 	}
 	if resp.StatusCode == http.StatusUnauthorized {
 		e.appToken.Store(nil) // it may have been revoked
+		return outcome, ErrUnauthorized
 	}
 	switch {
 	case outcome != resultOK:

@@ -11,6 +11,7 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/owner"
 	"github.com/lockcluster/lockcluster/agent/internal/peer"
+	"github.com/lockcluster/lockcluster/agent/internal/vcs"
 	"github.com/lockcluster/lockcluster/internal/manual"
 )
 
@@ -24,7 +25,7 @@ Each agent serves these at ` + "`/metrics`" + ` on Atlantis's port, with ` + "`l
 func TestReferenceOfMetrics(t *testing.T) {
 	registry, mirror := prometheus.NewRegistry(), ledger.NewMirror()
 	manager := owner.New(owner.Config{
-		Store: &ledger.Store{}, Mirror: mirror, Metrics: owner.NewMetrics(registry),
+		Store: &ledger.Store{}, Mirror: mirror, Metrics: owner.NewMetrics(registry), VCS: vcs.New(vcs.Config{}, registry),
 		Carrier: carry.New(&archive.Store{}, ledger.Replica{}, mirror, &peer.Network{}),
 	})
 	New(Config{Manager: manager, Atlantis: &child.Client{}, Registry: registry}).webhooks.WithLabelValues("stored")
