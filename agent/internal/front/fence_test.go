@@ -15,7 +15,6 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
-	"github.com/lockcluster/lockcluster/agent/internal/rules"
 	"github.com/lockcluster/lockcluster/compat"
 	"github.com/lockcluster/lockcluster/internal/e2e"
 	"github.com/lockcluster/lockcluster/internal/testutil"
@@ -64,7 +63,7 @@ func (o pausedOwner) Owned(ledger.PullID) Pull    { return o }
 func (pausedOwner) Queueing(context.Context) bool { return false }
 func (pausedOwner) Probing() []ledger.PullID      { return nil }
 
-func (pausedOwner) Concealment(ledger.PullID) rules.Concealment { return rules.ConcealUnapplied }
+func (pausedOwner) Writers(ledger.PullID) []ledger.Command { return nil }
 
 func startFront(t *testing.T, store *ledger.Store, owners Owners) *redis.Client {
 	t.Helper()

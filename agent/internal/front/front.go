@@ -14,7 +14,6 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
-	"github.com/lockcluster/lockcluster/agent/internal/rules"
 )
 
 // connectionsMax is far above go-redis's pool of ten connections per CPU.
@@ -28,8 +27,8 @@ type Owners interface {
 	Queueing(ctx context.Context) bool
 	// Probing returns the pull requests that need a call of [Pull.Unlocked].
 	Probing() []ledger.PullID
-	// Concealment also applies to the commands of a former ownership.
-	Concealment(id ledger.PullID) rules.Concealment
+	// Writers returns the commands that may write the status, also those of a former ownership.
+	Writers(id ledger.PullID) []ledger.Command
 }
 
 // Pull is one ownership of a pull request.

@@ -58,12 +58,12 @@ func (k pullStatus) set(ctx context.Context, written []byte) error {
 	if err == nil || k.id.Number <= 0 {
 		return err
 	}
-	concealment := rules.ConcealUnapplied
+	var writers []ledger.Command
 	if k.Owners != nil {
-		concealment = k.Owners.Concealment(k.id)
+		writers = k.Owners.Writers(k.id)
 	}
 	status, _ := compat.DecodePullStatus(written) // an unreadable one has no project
-	if !concealment.Covers(status.Projects) {
+	if !rules.Conceals(writers, status.Projects) {
 		return err
 	}
 	k.Log.Warn("acknowledged a status that is not stored as written: its plans cannot be applied", "key", k.id.Key(), "error", err)

@@ -191,6 +191,7 @@ type State struct {
 	// requested later clears them.
 	InterruptedAt uint64 `json:",omitempty"`
 	NeedsPlan     string `json:",omitempty"` // why all plans were discarded, until the next one is stored
+	NeededPlan    string `json:",omitempty"` // NeedsPlan after a resume: it refuses no apply, but the status justifies no check
 	Interrupted   string `json:",omitempty"` // the generation in which an operator last interrupted a plan
 	ApplyUnknown  bool   `json:",omitempty"`
 	Closed        bool   `json:",omitempty"`

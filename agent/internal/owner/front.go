@@ -27,12 +27,12 @@ func (m *Manager) Probing() (ids []ledger.PullID) {
 	return ids
 }
 
-// Concealment implements [front.Owners].
-func (m *Manager) Concealment(id ledger.PullID) rules.Concealment {
+// Writers implements [front.Owners].
+func (m *Manager) Writers(id ledger.PullID) []ledger.Command {
 	if p := m.find(id); p != nil {
-		return p.gate.Load().Conceals
+		return p.gate.Load().Writers
 	}
-	return rules.ConcealUnapplied
+	return nil
 }
 
 // Fence implements [front.Pull].
@@ -57,7 +57,7 @@ func (p *pull) Writing() (done func()) {
 func (p *pull) Stored(s front.Stored) {
 	written, _ := compat.DecodePullStatus(s.Written) // an unreadable one has no plan
 	p.reportFailures(written.Projects)
-	p.observe(rules.Stored{Projects: written.Projects, Index: s.Index, Released: s.Released, Discarded: s.Discarded})
+	p.observe(rules.Stored{At: time.Now(), Projects: written.Projects, Index: s.Index, Released: s.Released, Discarded: s.Discarded})
 }
 
 // Unlocking implements [front.Pull].

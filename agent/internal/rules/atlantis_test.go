@@ -164,6 +164,7 @@ func (c *command) store(written results) bool {
 			return
 		}
 		stored := c.w.write(c.pull, c.commit, written)
+		stored.At = c.w.now
 		c.w.stored(c, written)
 		if late {
 			stored.Discarded = true
@@ -173,10 +174,10 @@ func (c *command) store(written results) bool {
 	})
 	c.at.flush()
 	var projects []compat.ProjectStatus
-	for _, status := range written {
-		projects = append(projects, compat.ProjectStatus{Status: status})
+	for dir, status := range written {
+		projects = append(projects, compat.ProjectStatus{RepoRelDir: dir, Workspace: "default", Status: status})
 	}
-	return !unread && (!late && !o.fenced() || o.gate.Conceals.Covers(projects))
+	return !unread && (!late && !o.fenced() || rules.Conceals(o.gate.Writers, projects))
 }
 
 func (c *command) dirs() []string {

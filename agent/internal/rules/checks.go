@@ -20,40 +20,11 @@ const (
 const (
 	// giveUpMin is the shortest pause of the agent in which Atlantis can exhaust its retries of a Redis command.
 	giveUpMin = 6 * time.Second
+	// catchUpMax is the time after a pause by which a write that waited in a socket is stored, or counts as late.
+	catchUpMax = 5 * time.Second
 	// correctionAgeMax is how long the forge may refuse to fail a check.
 	correctionAgeMax = 24 * time.Hour
 )
-
-// Concealment says which failed status writes the front answers with OK. After an error, an autoplan and a policy
-// check go on with an empty status and pass their checks with "0/0 projects". Other commands stop, as they should.
-type Concealment int
-
-// The concealments. Each includes the previous ones.
-const (
-	ConcealNothing   Concealment = iota
-	ConcealPolicies              // a plan is running, which a policy check may follow
-	ConcealUnapplied             // the writer may be an autoplan; an unapplied project passes no apply check and prevents an automerge
-	ConcealAutoplan              // the writer is an autoplan, which lists all projects
-)
-
-// Covers reports whether the failed write of a status with these projects is concealed.
-func (c Concealment) Covers(projects []compat.ProjectStatus) bool {
-	return c >= ConcealPolicies && anyIs(projects, compat.PolicyCheckPassed, compat.PolicyCheckErrored) ||
-		c >= ConcealUnapplied && anyIs(projects, compat.Planned, compat.PlanErrored) ||
-		c >= ConcealAutoplan && len(projects) > 0
-}
-
-func (f *flight) concealment() Concealment {
-	switch {
-	case !f.has(isPlan):
-		return ConcealNothing
-	case !f.has(isAutoplan):
-		return ConcealPolicies
-	case f.has(func(c ledger.Command) bool { return writes(c) && !isAutoplan(c) }):
-		return ConcealUnapplied
-	}
-	return ConcealAutoplan
-}
 
 // checksOf returns the checks that the commands with these labels leave wrong or pending if they cannot store a result.
 func (p *Pull) checksOf(labels ...string) (checks []string) {
@@ -95,7 +66,7 @@ func (c *corrector) review(projects []compat.ProjectStatus) {
 	if !anyIs(projects, compat.PlanErrored) {
 		c.justified = append(c.justified, CheckPlan)
 	}
-	if !anyIs(projects, compat.PolicyCheckErrored) {
+	if !anyIs(projects, compat.PolicyCheckErrored, compat.PlanErrored) { // no policy check follows a failed plan
 		c.justified = append(c.justified, CheckPolicy)
 	}
 }
@@ -122,8 +93,31 @@ func (p *Pull) suspect(checks ...string) {
 
 // distrust follows a write that Atlantis may have seen fail. The end of the flight repeats it.
 func (p *Pull) distrust() {
-	p.flight.suspect = p.OpenChecks()
+	p.flight.suspect, p.flight.resumed = p.OpenChecks(), time.Time{}
 	p.suspect(p.flight.suspect...)
+}
+
+// reviewPause follows a pause in which Atlantis can have given up a write. A first result may still show that it has not.
+func (p *Pull) reviewPause() {
+	if j := p.flight.writer(); j != nil && j.stage == owesResult && len(p.flight.jobs) == 1 {
+		p.flight.resumed = p.now
+	} else {
+		p.distrust()
+	}
+}
+
+// reviewWrite precedes the attribution of a result. One that waited in a socket during a pause looks punctual, and a
+// policy result can follow a plan whose write was lost.
+func (p *Pull) reviewWrite(s Stored) {
+	p.corrector.review(s.Projects)
+	if p.corrector.busy() {
+		p.do(StopFailing{})
+	}
+	f := &p.flight
+	if s.Discarded || !f.resumed.IsZero() && (s.At.Sub(f.resumed) < catchUpMax || len(f.jobs) > 1 || f.has(isAutoplan) && checked(s.Projects)) {
+		p.distrust()
+	}
+	f.resumed = time.Time{}
 }
 
 // planDue reports whether a plan is about to run.
@@ -134,12 +128,15 @@ func (p *Pull) planDue() bool {
 }
 
 func (p *Pull) correctChecks() {
-	c, s := &p.corrector, &p.State
-	if len(s.Suspect) == 0 || !c.ready(p.now) || p.Phase == Running && p.view.Activity != Silent {
+	c, s, f := &p.corrector, &p.State, &p.flight
+	if p.view.Activity == Silent && !f.resumed.IsZero() {
+		p.distrust()
+	}
+	if len(s.Suspect) == 0 || !c.ready(p.now) || len(f.suspect) > 0 && p.view.Activity != Silent {
 		return
 	}
 	wrong := s.Suspect
-	if s.NeedsPlan == "" && !s.ApplyUnknown && (len(p.flight.suspect) == 0 || !p.flight.owes(writes)) {
+	if s.NeedsPlan == "" && s.NeededPlan == "" && !s.ApplyUnknown && (len(f.suspect) == 0 || !f.owes(writes)) {
 		wrong = without(wrong, c.justified)
 	}
 	if len(wrong) < len(s.Suspect) {
@@ -148,8 +145,12 @@ func (p *Pull) correctChecks() {
 		return
 	}
 	// The next plan resets its own check. If it finds no project, Atlantis may be configured to reset none.
-	if p.planDue() {
+	running := func(name string) bool { return p.view.Activity != Silent && f.owes(is(name)) }
+	if p.planDue() || running(forge.Plan) {
 		wrong = slices.DeleteFunc(slices.Clone(wrong), func(check string) bool { return check == CheckPlan || !c.hasProjects })
+	}
+	if running(forge.Apply) {
+		wrong = without(wrong, []string{CheckApply})
 	}
 	if len(wrong) > 0 {
 		c.started, c.checks = p.now, wrong

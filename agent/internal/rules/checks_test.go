@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockcluster/lockcluster/agent/internal/forge"
+	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/rules"
 	"github.com/lockcluster/lockcluster/compat"
 )
@@ -101,15 +103,86 @@ func TestDeathAfterTheResultGetsANotice(t *testing.T) {
 	s.expectChecks(p, corrected, absent, absent)
 }
 
-// An acknowledged write must never let Atlantis merge, or pass the apply check for some of the projects.
-func TestConcealment(t *testing.T) {
-	for status, from := range map[compat.ProjectPlanStatus]rules.Concealment{
-		compat.PolicyCheckPassed: rules.ConcealPolicies, compat.PolicyCheckErrored: rules.ConcealPolicies,
-		compat.Planned: rules.ConcealUnapplied, compat.PlanErrored: rules.ConcealUnapplied,
-		compat.PlannedNoChanges: rules.ConcealAutoplan, compat.Applied: rules.ConcealAutoplan,
+func TestCorrectionDoesNotWaitForTheNextPlan(t *testing.T) {
+	s := busy(t)
+	p := s.lostAutoplan("x")
+	s.forgeOutage = s.now.Add(15 * time.Second)
+	p.comment("plan", script{work: time.Hour})
+	s.within(time.Minute, "the correction", func() bool { return p.checks[rules.CheckApply].state == corrected })
+}
+
+func TestPauseLongBeforeTheResultIsHarmless(t *testing.T) {
+	s := busy(t, withPolicies)
+	p := s.planned("x")
+	p.push(script{work: time.Minute})
+	s.run(time.Second)
+	s.a.resumes = s.now.Add(9 * time.Second)
+	s.expect(p, "plan x@2")
+	s.expectChecks(p, truthful, truthful, absent)
+}
+
+// The former owner never resumes, and the stored status is that of an earlier, applied commit.
+func TestSuccessorCorrectsBeforeAndAfterItsPlan(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	s.write(p, p.head, results{"x": compat.Applied})
+	s.usual.work = time.Minute
+	p.push(script{work: 20 * time.Second})
+	s.run(time.Second)
+	s.a.resumes = s.now.Add(time.Hour)
+	s.run(12 * time.Second)
+	s.expectChecks(p, absent, absent, corrected)
+	s.run(30 * time.Second)
+	s.expectChecks(p, unfounded, absent, unfounded)
+	s.run(time.Minute)
+	s.expectChecks(p, truthful, absent, corrected)
+}
+
+func TestResumeJustifiesNoCheck(t *testing.T) {
+	s := busy(t)
+	p := s.open("x")
+	s.run(8 * time.Second)
+	s.outage, s.forgeOutage = s.now.Add(5*time.Second), s.now.Add(time.Minute)
+	s.run(10 * time.Second)
+	p.resume()
+	s.settle(p)
+	s.expectChecks(p, corrected, absent, corrected)
+}
+
+// Without a proof of the end, a correction may come before Atlantis sets the check.
+func TestCorrectionIsRepeatedAtTheEnd(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	p.push(script{forge: time.Minute})
+	s.run(58 * time.Second)
+	s.outage = s.now.Add(5 * time.Second)
+	s.within(time.Minute, "the correction", func() bool { return p.checks[rules.CheckApply].state == corrected })
+	s.run(time.Second)
+	clear(p.checks)
+	s.settle(p)
+	s.expectChecks(p, corrected, absent, corrected)
+}
+
+func TestOnlyAutoplansAndPolicyChecksAreAcknowledged(t *testing.T) {
+	autoplan := ledger.Command{Command: forge.Command{Name: forge.Plan}, Pushed: true}
+	forY := func(name string) ledger.Command { return ledger.Command{Command: forge.Command{Name: name, Dir: "y"}} }
+	for i, c := range []struct {
+		writers []ledger.Command
+		x, y    compat.ProjectPlanStatus
+		want    bool
+	}{
+		{[]ledger.Command{autoplan}, compat.PlannedNoChanges, compat.PlannedNoChanges, true},
+		{[]ledger.Command{autoplan, forY(forge.Plan)}, compat.PlannedNoChanges, compat.PlannedNoChanges, false},
+		{[]ledger.Command{autoplan, forY(forge.Apply)}, compat.Applied, compat.Applied, false},
+		{[]ledger.Command{forY(forge.Plan)}, compat.PolicyCheckErrored, compat.Planned, false},
+		{[]ledger.Command{forY(forge.Plan)}, compat.Planned, compat.PolicyCheckErrored, true},
+		{[]ledger.Command{forY(forge.ApprovePolicies)}, compat.Applied, compat.PolicyCheckPassed, false},
+		{nil, compat.Applied, compat.PlanErrored, true},
+		{nil, compat.Applied, compat.PlannedNoChanges, false},
 	} {
-		if projects := []compat.ProjectStatus{{Status: status}}; !from.Covers(projects) || (from - 1).Covers(projects) {
-			t.Errorf("status %d is not concealed from %d on", status, from)
+		projects := []compat.ProjectStatus{{RepoRelDir: "x", Workspace: "default", Status: c.x}, {RepoRelDir: "y", Workspace: "default", Status: c.y}}
+		if got := rules.Conceals(c.writers, projects); got != c.want {
+			t.Errorf("case %d: concealed: %t", i, got)
 		}
 	}
 }

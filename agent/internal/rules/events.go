@@ -37,10 +37,11 @@ const (
 type (
 	// Stored reports a committed status write, possibly more than once.
 	Stored struct {
+		At        time.Time
 		Projects  []compat.ProjectStatus // as Atlantis wrote them
 		Index     uint64                 // log index just before the write
 		Released  []string               // key texts of the locks that the command released and did not take again
-		Discarded bool                   // Atlantis saw it fail, so all plans were discarded
+		Discarded bool                   // it was late or followed a failed read, so all plans were discarded
 	}
 	// Blocked reports a lock that a plan was refused, and now waits for.
 	Blocked struct {

@@ -2,6 +2,7 @@ package rules
 
 import (
 	"slices"
+	"time"
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/forge"
@@ -35,6 +36,7 @@ type flight struct {
 	jobs     []job
 	blocked  []lockcluster.Key // refused to the running plan
 	suspect  []string          // checks to verify at the end
+	resumed  time.Time         // from a pause in which the first result may have been lost
 	doubted  bool              // see [Doubted]
 	discard  string            // why the plans must be discarded at the end
 	reported string            // the reason for a discard that has its notice

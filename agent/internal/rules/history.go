@@ -3,6 +3,7 @@ package rules
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/lockcluster/lockcluster/agent/internal/forge"
@@ -38,7 +39,7 @@ var statusNames = map[compat.ProjectPlanStatus]string{
 }
 
 // recordResult adds the statuses that a command has stored for its projects.
-func (p *Pull) recordResult(cmd ledger.Command, projects []compat.ProjectStatus) {
+func (p *Pull) recordResult(cmd ledger.Command, projects []compat.ProjectStatus, s Stored) {
 	outcome, counts := succeeded, map[compat.ProjectPlanStatus]int{}
 	if anyIs(projects, compat.PlanErrored, compat.ApplyErrored, compat.PolicyCheckErrored) || cmd.Targeted() && len(projects) == 0 ||
 		cmd.Name == forge.Apply && !anyIs(projects, compat.Applied) && len(projects) > 0 {
@@ -55,6 +56,9 @@ func (p *Pull) recordResult(cmd ledger.Command, projects []compat.ProjectStatus)
 	}
 	if len(parts) == 0 {
 		parts = []string{"no project"}
+	}
+	if s.Discarded && slices.ContainsFunc(projects, ledger.HasPlan) {
+		outcome, parts = failed, append(parts, "but not stored in time")
 	}
 	if blocked := p.flight.blocked; len(blocked) > 0 {
 		outcome, parts = queued, append([]string{"for " + blocked[0].Text()}, parts...)

@@ -47,7 +47,7 @@ func (p *Pull) obey() {
 			p.announcePlan("an operator resumed this pull request after an interrupted apply")
 		}
 		if len(p.State.Todo) == 0 {
-			p.State.NeedsPlan = "" // the plans stay discarded
+			p.State.NeededPlan, p.State.NeedsPlan = cmp.Or(p.State.NeedsPlan, p.State.NeededPlan), "" // the plans stay discarded
 		}
 	case ledger.OrderRelease:
 		then = p.obeyRelease(e)

@@ -129,12 +129,12 @@ func (p *Pull) AtRest() bool { return p.Phase == Idle && len(p.view.Inbox) == 0 
 
 // Gate is what the Redis front must know about a pull request. It applies before the effects of the latest step.
 type Gate struct {
-	Open      bool // the takeover is complete
-	Unlocking bool // Atlantis may delete the locks
-	Probing   bool // an executed unlock must be reported as [Unlocked]
-	Queueing  bool // a refused lock is worth waiting for
-	Applying  bool // infrastructure may be changing
-	Conceals  Concealment
+	Open      bool             // the takeover is complete
+	Unlocking bool             // Atlantis may delete the locks
+	Probing   bool             // an executed unlock must be reported as [Unlocked]
+	Queueing  bool             // a refused lock is worth waiting for
+	Applying  bool             // infrastructure may be changing
+	Writers   []ledger.Command // see [Conceals]
 	Waits     []ledger.Wait
 	Priority  lockcluster.Priority
 }
@@ -148,7 +148,7 @@ func (p *Pull) Gate() Gate {
 		Probing:   p.flight.owes(is(forge.Unlock)) && len(s.Queue.Waits)+len(s.Todo) > 0,
 		Queueing:  writer != nil && isPlan(writer.Command) && writer.stage == owesResult && !s.Closed,
 		Applying:  p.flight.owes(ledger.Command.ChangesState),
-		Conceals:  p.flight.concealment(),
+		Writers:   p.flight.writers(),
 		Waits:     slices.Clone(s.Queue.Waits), Priority: s.Priority(),
 	}
 }

@@ -52,7 +52,7 @@ func (p *Pull) recordPlan(cmd ledger.Command, projects []compat.ProjectStatus) {
 	if s.ApplyUnknown && !isOwn(cmd) && !cmd.Pushed && cmd.Received > s.InterruptedAt { // a person has taken over
 		s.ApplyUnknown, s.Todo = false, nil
 	}
-	s.NeedsPlan, cmd.Why, cmd.Tries = "", "", 0
+	s.NeedsPlan, s.NeededPlan, cmd.Why, cmd.Tries = "", "", "", 0
 	s.Todo, s.Queue.Commands = supersede(s.Todo, cmd, projects), supersede(s.Queue.Commands, cmd, projects)
 	s.Plans = append(slices.DeleteFunc(s.Plans, func(old ledger.Command) bool { return replaces(cmd, old) }), cmd)
 	s.Plans = s.Plans[max(0, len(s.Plans)-plansMax):]

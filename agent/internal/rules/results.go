@@ -27,13 +27,7 @@ func (s Stored) apply(p *Pull) {
 	if !f.has(writes) {
 		p.begin(named(nameStray))
 	}
-	p.corrector.review(s.Projects)
-	if p.corrector.busy() {
-		p.do(StopFailing{})
-	}
-	if s.Discarded {
-		p.distrust()
-	}
+	p.reviewWrite(s)
 	switch writer := f.writer(); {
 	case f.discard != "":
 		f.stop.stage = finishing
@@ -47,7 +41,7 @@ func (s Stored) apply(p *Pull) {
 			f.discard = textReplayCut
 		}
 		p.loseTrack()
-		p.State.PlannedAt, p.State.NeedsPlan = max(p.State.PlannedAt, s.Index), ""
+		p.State.PlannedAt, p.State.NeedsPlan, p.State.NeededPlan = max(p.State.PlannedAt, s.Index), "", ""
 	}
 	lost := slices.ContainsFunc(s.Projects, ledger.HasPlan) || f.has(isAutoplan) && len(s.Projects) > 0
 	if s.Discarded && lost {
@@ -59,7 +53,7 @@ func (s Stored) apply(p *Pull) {
 // attribute records a job's result.
 func (p *Pull) attribute(j *job, s Stored) {
 	projects := selected(j.Command, s.Projects)
-	p.recordResult(j.Command, projects)
+	p.recordResult(j.Command, projects, s)
 	checks := isPlan(j.Command) && p.PolicyChecks && len(p.flight.blocked) == 0 // none follows an error
 	switch {
 	case j.Targeted() && len(projects) == 0: // a typo, after which Atlantis writes the status back
@@ -84,8 +78,8 @@ func (p *Pull) fail(index uint64) {
 
 func (d Doubted) apply(p *Pull) {
 	p.flight.doubted = p.Phase == Running
-	if d.Pause >= giveUpMin { // a write that waited in the socket looks punctual
-		p.distrust()
+	if d.Pause >= giveUpMin {
+		p.reviewPause()
 	}
 }
 
@@ -104,11 +98,15 @@ func (p *Pull) reportDiscarded(why string) {
 	if len(p.flight.suspect) > 0 && p.flight.has(isPlan) {
 		why += ". " + textFalseCheck
 	}
+	n := ledger.Notice{Text: why + ". " + p.planAgain()}
 	if p.planDue() {
-		p.notify(why + ". Another plan is already waiting")
-	} else {
-		p.notify(why + ". " + p.planAgain())
+		n.Text = why + ". Another plan is already waiting"
 	}
+	if slices.Contains(p.flight.suspect, CheckApply) { // a successor of level 0 knows no suspects
+		n.User = p.flight.jobs[0].User
+	}
+	p.record(ledger.Command{}, noticed, n.Text)
+	p.enqueue(n)
 }
 
 // apply completes what needed a current status. Unless a command may be running, it then marks the files.
@@ -148,6 +146,8 @@ func (p *Pull) land(s Status) {
 	unrecorded := f.owes(isPlan) || f.owes(ledger.Command.ChangesState) && slices.ContainsFunc(s.Projects, ledger.HasPlan)
 	if f.doubted && unrecorded && f.discard == "" {
 		f.discard = textWriteFailed
+	}
+	if !f.resumed.IsZero() {
 		p.distrust()
 	}
 	if f.discard == "" && slices.ContainsFunc(f.jobs, func(j job) bool { return j.leftOlderPlan(s) }) {
@@ -156,7 +156,7 @@ func (p *Pull) land(s Status) {
 	if f.discard != "" && !p.State.Closed {
 		p.reportDiscarded(f.discard)
 		p.do(Discard{})
-		if f.has(isPlan) {
+		if f.has(isPlan) && len(s.Projects) > 0 {
 			p.suspect(CheckPlan)
 		}
 	}
