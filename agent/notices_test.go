@@ -17,7 +17,7 @@ import (
 // Parts of notices.
 const (
 	textReplanning   = "Planning again, because"
-	textTurn         = textReplanning + " its turn in the queue has come"
+	textTurn         = textReplanning + " this pull request's turn in the queue has come"
 	textFilesLost    = "the plan files were lost"
 	textNotStored    = "could not be stored in time"
 	textApplyUnknown = "its outcome is unknown"
@@ -91,9 +91,7 @@ func TestApplyInAFreezeRunsNoHook(t *testing.T) {
 	pull.Comment(notice) // a forge sends a webhook for the notice too
 	f.closeQuietly(pull)
 	f.ExpectApplied()
-	if runs := f.Ran(pull.Hook()); len(runs) != 1 {
-		t.Errorf("the hook ran %d times, want once, for the plan", len(runs))
-	}
+	f.expectRan(pull.Hook(), "default@-") // once, for the plan
 }
 
 func TestNoticesOutlastAFailingForge(t *testing.T) {
@@ -167,29 +165,32 @@ func TestCheckLeftPendingGetsANotice(t *testing.T) {
 	pull.ExpectMerged()
 }
 
-// If a wrapper gives Atlantis its token, the agent has none. Atlantis then quotes a notice as an unknown command.
+// If a wrapper gives Atlantis its token, the agent has no valid one. Atlantis then quotes a notice as an unknown command.
 func TestNoticeWithoutCredentials(t *testing.T) {
 	testutil.Long(t)
 	t.Parallel()
-	f := newFleet(t, atlantistest.Options{RunSteps: true, Hooks: true})
-	addr := testutil.FreeAddr(t)
-	argv := slices.DeleteFunc(f.argv("a", addr), func(arg string) bool { return strings.HasPrefix(arg, "--gh-token=") })
-	wrapper := writeTemp(t, "wrapper", "export ATLANTIS_GH_TOKEN="+f.Forge.Token+"\nexec \"$@\"\n")
-	argv = slices.Insert(argv, slices.Index(argv, "--")+1, "sh", wrapper)
-	r := &replica{Process: f.Start("a", addr, argv, f.Env())}
-	f.occupy(r)
-	f.SendTo(r.URL)
-	pull := f.Open("a")
-	pull.Expect("Plan made")
-	f.freeze("year's end ``` @all")
+	for _, token := range []string{"", "placeholder"} {
+		t.Run("token="+token, func(t *testing.T) {
+			t.Parallel()
+			f := newFleet(t, atlantistest.Options{RunSteps: true, Hooks: true})
+			addr := testutil.FreeAddr(t)
+			argv := slices.DeleteFunc(f.argv("a", addr), func(arg string) bool { return strings.HasPrefix(arg, "--gh-token=") })
+			wrapper := writeTemp(t, "wrapper", "export ATLANTIS_GH_TOKEN="+f.Forge.Token+"\nexec \"$@\"\n")
+			argv = slices.Insert(argv, slices.Index(argv, "--")+1, "sh", wrapper)
+			r := &replica{Process: f.Start("a", addr, argv, append(f.Env(), "ATLANTIS_GH_TOKEN="+token))}
+			f.occupy(r)
+			f.SendTo(r.URL)
+			pull := f.Open("a")
+			pull.Expect("Plan made")
+			f.freeze("year's end ``` @all")
 
-	notice := pull.Comment("atlantis apply -d a").Expect(`unknown command "lockcluster: `, textApplyRefused, "@all")
-	if parts := strings.Split(notice, "```"); len(parts) != 3 || parts[0]+parts[2] != "" {
-		t.Errorf("the notice is not one code block:\n%s", notice)
-	}
-	f.closeQuietly(pull)
-	f.ExpectApplied()
-	if runs := f.Ran(pull.Hook()); len(runs) != 1 {
-		t.Errorf("the hook ran %d times, want once, for the plan", len(runs))
+			notice := pull.Comment("atlantis apply -d a").Expect(`unknown command "lockcluster: `, textApplyRefused, "@all")
+			if parts := strings.Split(notice, "```"); len(parts) != 3 || parts[0]+parts[2] != "" {
+				t.Errorf("the notice is not one code block:\n%s", notice)
+			}
+			f.closeQuietly(pull)
+			f.ExpectApplied()
+			f.expectRan(pull.Hook(), "default@-") // once, for the plan
+		})
 	}
 }

@@ -221,8 +221,14 @@ func TestInbox(t *testing.T) {
 		t.Errorf("a repeated delivery was answered with %q", answer)
 	}
 	large := padded(pull.Forge.Comment("atlantis apply -d b"), 20e6)
-	testutil.WaitFor(t, patience, func() error { return send(large).Err }) // a loaded machine may miss the forge's deadline
-	pull.Expect("Apply complete!")
+	first := send(large)
+	if first.Err == nil {
+		pull.Expect("Apply complete!")
+	} else { // a loaded machine may miss the forge's deadline
+		pull.ExpectNotice(textUnconfirmed)
+		testutil.WaitFor(t, patience, func() error { return send(large).Err })
+		pull.SkipTo("Apply complete!")
+	}
 	f.ExpectApplied(pull.Change("a"), pull.Change("b"))
 	pull.Comment("atlantis help").Expect("Terraform Pull Request Automation")
 	f.await(pull, "a", agent.StateReady)
