@@ -45,10 +45,14 @@ func (m *Manager) ReportUnconfirmed(id ledger.PullID, t forge.Template, cmd ledg
 	if cmd.Name == ledger.NameClose || cmd.Name == ledger.NameLabels {
 		return
 	}
+	repeat := "comment it again"
+	if cmd.Pushed {
+		repeat = "comment `" + m.Settings.Executable + " plan`"
+	}
 	n := ledger.Notice{At: time.Now(), Text: "the lock cluster did not confirm " + rules.Subject(cmd) + ". It may still run, once. " +
-		"If it has not started a minute after the cluster is back, comment it again"}
+		"If it has not started a minute after the cluster is back, " + repeat}
 	if errors.Is(reason, ledger.ErrInboxFull) {
-		n.Text = rules.Subject(cmd) + " was not run, because too many commands are waiting. Comment it again later"
+		n.Text = rules.Subject(cmd) + " was not run, because too many commands are waiting. Wait, then " + repeat
 	}
 	key := id.Key() + " " + n.Text
 	added := m.unconfirmed.add(key)

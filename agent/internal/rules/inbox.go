@@ -142,7 +142,7 @@ func (p *Pull) withhold(l Loaded, outcome Outcome, why string) {
 func (p *Pull) objection(requested uint64) string {
 	switch s := &p.State; {
 	case s.ApplyUnknown:
-		return textApplyUnknown + ". " + p.planAgain()
+		return textApplyUnknown + ". " + p.planAgain() + ". A push, or a plan that was requested before the failure, does not count"
 	case len(s.Todo) > 0:
 		return "the pull request is being planned again. Review the new plan, then apply it"
 	case p.flight.owes(changesPlans) || p.doomed():

@@ -26,6 +26,7 @@ const (
 	textWriteFailed  = "the result of a command could not be stored in time, so the plans were discarded"
 	textReplayCut    = "not all plan commands could be repeated, so the plans were discarded"
 	textFalseCheck   = "Do not merge on a check that reports 0/0 projects"
+	textMayHaveRun   = "The command may have changed the infrastructure or Terraform's state: read its output"
 	textTurn         = "its turn in the queue has come"
 )
 
@@ -84,11 +85,15 @@ func (p *Pull) announceWaits() {
 			labels = append(labels, forge.Literal(e.Command))
 		}
 	}
-	if len(labels) > 0 {
-		p.notify(fmt.Sprintf("still waiting after %.0f seconds: %s. Nothing of it has run, because %s. It keeps its turn, so do not repeat it",
-			waitPatience.Seconds(), strings.Join(labels, ", "), p.obstacle()))
-		p.save()
+	if len(labels) == 0 {
+		return
 	}
+	advice := "It keeps its turn, so do not repeat it"
+	if slices.Contains(labels, forge.Literal(forge.Apply)) && slices.ContainsFunc(p.State.Running, isPlan) {
+		advice = "The apply will be refused, because nobody has reviewed the new plan. Repeat it after that review"
+	}
+	p.notify(fmt.Sprintf("still waiting after %.0f seconds: %s. It has not started, because %s. %s", waitPatience.Seconds(), strings.Join(labels, ", "), p.obstacle(), advice))
+	p.save()
 }
 
 func (p *Pull) obstacle() string {
@@ -96,7 +101,7 @@ func (p *Pull) obstacle() string {
 	case p.view.Intake == Unresponsive:
 		return "Atlantis does not respond"
 	case len(p.flight.jobs) > 0:
-		return "this pull request's earlier `" + p.flight.jobs[0].Label() + "` is not known to have ended"
+		return "this pull request's earlier `" + p.flight.jobs[0].Label() + "` comes first"
 	case p.leaving():
 		return "this pull request is moving to another replica"
 	}

@@ -40,9 +40,30 @@ func TestLongWaitGetsOneNotice(t *testing.T) {
 		t.Fatalf("%d forge calls on the ordinary path", s.forgeCalls)
 	}
 	s.expect(p, "plan x@1", "unlock")
-	if len(p.waitNotices) != 1 || !strings.Contains(p.waitNotices[0], "`unlock`. Nothing of it has run, because this pull request's earlier `plan`") {
+	if len(p.waitNotices) != 1 || !strings.Contains(p.waitNotices[0], "`unlock`. It has not started, because this pull request's earlier `plan`") {
 		t.Errorf("got %q", p.waitNotices)
 	}
+}
+
+func TestApplyBehindAPlanLearnsOfItsRefusal(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	p.push(script{work: time.Minute})
+	s.say(p, "apply")
+	s.expect(p, "plan x@2", "~was refused")
+	if len(p.waitNotices) != 1 || !strings.Contains(p.waitNotices[0], "will be refused") {
+		t.Errorf("got %q", p.waitNotices)
+	}
+}
+
+func TestUnstoredApplyIsReportedAsRun(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	s.say(p, "apply")
+	s.await(p, "apply x@1")
+	s.outage = s.now.Add(5 * time.Second)
+	s.expect(p, "apply x@1", "~may have changed the infrastructure")
+	s.expectChecks(p, truthful, absent, corrected)
 }
 
 func TestNoticeOutlastsTheForgeAndItsReplica(t *testing.T) {

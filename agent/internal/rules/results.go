@@ -98,6 +98,9 @@ func (p *Pull) reportDiscarded(why string) {
 	if len(p.flight.suspect) > 0 && p.flight.has(isPlan) {
 		why += ". " + textFalseCheck
 	}
+	if p.flight.has(ledger.Command.ChangesState) {
+		why += ". " + textMayHaveRun
+	}
 	n := ledger.Notice{Text: why + ". " + p.planAgain()}
 	if p.planDue() {
 		n.Text = why + ". Another plan is already waiting"
@@ -131,7 +134,7 @@ func (p *Pull) land(s Status) {
 	for _, j := range f.jobs {
 		if j.leftNoResult(s) {
 			p.fail(s.Index)
-			p.record(j.Command, noResult, "Atlantis stored no result: its comment or its log says why")
+			p.record(j.Command, noResult, "no result is stored: Atlantis's comment or log says what ran")
 		}
 		if j.Name == forge.Unlock && len(s.Locks) == 0 && len(p.State.Queue.Waits) == 0 {
 			p.record(j.Command, succeeded, "it holds no lock")
@@ -147,7 +150,7 @@ func (p *Pull) land(s Status) {
 	if f.doubted && unrecorded && f.discard == "" {
 		f.discard = textWriteFailed
 	}
-	if !f.resumed.IsZero() {
+	if !f.resumed.IsZero() || f.doubted && unrecorded && f.owes(is(forge.Apply)) {
 		p.distrust()
 	}
 	if f.discard == "" && slices.ContainsFunc(f.jobs, func(j job) bool { return j.leftOlderPlan(s) }) {
