@@ -91,6 +91,8 @@ func (p *Pull) suspect(checks ...string) {
 	p.corrector.checks = without(p.corrector.checks, checks)
 }
 
+func (p *Pull) hasSuspects() bool { return len(p.State.Suspect) > 0 && !p.State.Closed }
+
 // distrust follows a write that Atlantis may have seen fail. The end of the flight repeats it.
 func (p *Pull) distrust() {
 	p.flight.suspect, p.flight.resumed = p.OpenChecks(), time.Time{}
@@ -132,7 +134,7 @@ func (p *Pull) correctChecks() {
 	if p.view.Activity == Silent && !f.resumed.IsZero() {
 		p.distrust()
 	}
-	if len(s.Suspect) == 0 || !c.ready(p.now) || len(f.suspect) > 0 && p.view.Activity != Silent {
+	if !p.hasSuspects() || !c.ready(p.now) || len(f.suspect) > 0 && p.view.Activity != Silent {
 		return
 	}
 	wrong := s.Suspect

@@ -118,7 +118,7 @@ func (p *Pull) cleanUp() {
 }
 
 func (p *Pull) forget() {
-	if p.AtRest() && len(p.State.Todo)+len(p.State.Notices)+len(p.State.Suspect) == 0 && !p.emptyAt.IsZero() && (p.State.Closed || p.now.Sub(p.emptyAt) > lingerTime) {
+	if p.AtRest() && len(p.State.Todo)+len(p.State.Notices) == 0 && !p.hasSuspects() && !p.emptyAt.IsZero() && (p.State.Closed || p.now.Sub(p.emptyAt) > lingerTime) {
 		p.Phase = Gone
 		p.do(RemoveFiles{}, Forget{})
 	}
