@@ -121,6 +121,24 @@ func TestPauseLongBeforeTheResultIsHarmless(t *testing.T) {
 	s.expectChecks(p, truthful, truthful, absent)
 }
 
+// An autoplan goes on after a lost write, so its policy result can be the first to arrive.
+func TestPolicyResultDoesNotStandForALostPlan(t *testing.T) {
+	s := busy(t, withPolicies)
+	discarded := 0
+	for _, dir := range []string{"u", "v", "w", "x", "y", "z"} { // the write is lost, or waits in the socket
+		p := s.lostAutoplan(dir)
+		s.settle(p)
+		if lost := p.latest[dir] == nil; lost && p.state.NeedsPlan == "" {
+			t.Errorf("the plan of %s was kept", dir)
+		} else if lost {
+			discarded++
+		}
+	}
+	if discarded == 0 {
+		t.Error("no write was lost")
+	}
+}
+
 // The former owner never resumes, and the stored status is that of an earlier, applied commit.
 func TestSuccessorCorrectsBeforeAndAfterItsPlan(t *testing.T) {
 	s := busy(t)

@@ -37,6 +37,7 @@ type flight struct {
 	blocked  []lockcluster.Key // refused to the running plan
 	suspect  []string          // checks to verify at the end
 	resumed  time.Time         // from a pause in which the first result may have been lost
+	skipped  bool              // an autoplan's first write had a policy result, so that of its plans may be missing
 	doubted  bool              // see [Doubted]
 	discard  string            // why the plans must be discarded at the end
 	reported string            // the reason for a discard that has its notice

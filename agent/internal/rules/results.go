@@ -60,6 +60,7 @@ func (p *Pull) attribute(j *job, s Stored) {
 		p.fail(s.Index)
 	case isPlan(j.Command) && j.stage == owesResult:
 		p.State.PlannedAt = max(p.State.PlannedAt, s.Index)
+		p.flight.skipped = p.flight.skipped || isAutoplan(j.Command) && checked(projects)
 		p.reviewWaits(j.Command, s)
 		p.recordPlan(j.Command, projects)
 	case anyIs(projects, compat.ApplyErrored, compat.PolicyCheckErrored):
@@ -146,7 +147,7 @@ func (p *Pull) land(s Status) {
 		}
 	}
 	// Without its write, a new plan would pass for the one that was checked, and an applied one would stay applicable.
-	unrecorded := f.owes(isPlan) || f.owes(ledger.Command.ChangesState) && slices.ContainsFunc(s.Projects, ledger.HasPlan)
+	unrecorded := f.skipped || f.owes(isPlan) || f.owes(ledger.Command.ChangesState) && slices.ContainsFunc(s.Projects, ledger.HasPlan)
 	if f.doubted && unrecorded && f.discard == "" {
 		f.discard = textWriteFailed
 	}
