@@ -83,12 +83,10 @@ func replans(stored []ledger.Command, projects []compat.ProjectStatus, why strin
 		var narrowed []ledger.Command
 		whole := true
 		for _, project := range selected(cmd, projects) {
-			newest := len(plans) - 1
-			for !selects(plans[newest], project) {
-				newest--
-			}
-			whole = whole && ledger.HasPlan(project) && slices.Equal(plans[newest].Extra, cmd.Extra)
-			if newest == i && ledger.HasPlan(project) {
+			newer := slices.DeleteFunc(slices.Clone(plans[i+1:]), func(c ledger.Command) bool { return !selects(c, project) })
+			differs := slices.ContainsFunc(newer, func(c ledger.Command) bool { return !slices.Equal(c.Extra, cmd.Extra) })
+			whole = whole && ledger.HasPlan(project) && !differs
+			if len(newer) == 0 && ledger.HasPlan(project) {
 				narrowed = append(narrowed, narrow(cmd, project))
 			}
 		}

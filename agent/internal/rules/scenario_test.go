@@ -118,6 +118,17 @@ func TestUnrecordedResultRevivesNoOlderCommand(t *testing.T) {
 	s.expect(p, "plan y@2", "~planning again", "plan y@2")
 }
 
+// The interrupted command has the arguments of the full plan, but may never replace the targeted one.
+func TestInterruptedPlanWidensNoReplay(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x", "y")
+	s.say(p, "plan -d y -- -target=one")
+	s.expect(p, "plan y@1 -target=one")
+	s.a.fuse = 3
+	p.comment("plan -d y", script{ending: declined})
+	s.expect(p, "~planning again", "plan x@1")
+}
+
 // A repeated full plan overwrites a newer targeted one, which must follow. If it cannot, the old arguments do not stay.
 func TestUnfinishedReplayDiscardsThePlans(t *testing.T) {
 	for name, disturb := range map[string]func(scenario, *pull){
