@@ -129,6 +129,18 @@ func TestInterruptedPlanWidensNoReplay(t *testing.T) {
 	s.expect(p, "~planning again", "plan x@1")
 }
 
+// A plan can have run without leaving the inbox. A cancel then drops it.
+func TestInterruptedPlanReplacesAScheduledOne(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	s.a.fuse = 4
+	s.say(p, "plan -- -target=one")
+	s.run(time.Second)
+	p.state.Todo = p.state.Plans
+	s.say(p, "cancel")
+	s.expect(p, "~Comment `atlantis plan`", "~cancelled")
+}
+
 // A repeated full plan overwrites a newer targeted one, which must follow. If it cannot, the old arguments do not stay.
 func TestUnfinishedReplayDiscardsThePlans(t *testing.T) {
 	for name, disturb := range map[string]func(scenario, *pull){

@@ -114,7 +114,11 @@ func (p *Pull) interrupted(index uint64) (repeats []ledger.Command) {
 			s.ApplyUnknown, s.InterruptedAt = true, index
 			p.record(cmd, Unknown, textApplyUnknown)
 			p.enqueue(ledger.Notice{User: cmd.User, Text: p.objection(0)})
-		case cmd.User == "" || cmd.Name == forge.Cancel || p.inInbox(cmd):
+		case cmd.User == "" || cmd.Name == forge.Cancel:
+		case p.inInbox(cmd): // it may have stored a result, and may not run again
+			if isPlan(cmd) {
+				s.Todo = supersede(s.Todo, cmd, nil)
+			}
 		case repeatable && is(forge.Plan, forge.Unlock)(cmd) && cmd.Tries <= triesMax:
 			cmd.Why = "the replica that was running the " + cmd.Name + " has failed"
 			repeats = append(repeats, cmd)
