@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/http"
 	"os"
 	"strconv"
 	"strings"
@@ -18,7 +17,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"golang.org/x/net/netutil"
 
 	"github.com/lockcluster/lockcluster/agent/internal/archive"
 	"github.com/lockcluster/lockcluster/agent/internal/carry"
@@ -28,19 +26,12 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/owner"
 	"github.com/lockcluster/lockcluster/agent/internal/peer"
 	"github.com/lockcluster/lockcluster/agent/internal/vcs"
-	"github.com/lockcluster/lockcluster/agent/internal/web"
 )
 
 const (
 	startPoll = 50 * time.Millisecond
 	// startTimeout allows for Atlantis to download Terraform.
 	startTimeout = 10 * time.Minute
-	// searchTimeout allows for finding Atlantis's process behind a wrapper.
-	searchTimeout = 3 * time.Second
-	// Limits of the HTTP port.
-	connectionsMax = 4096
-	headerTimeout  = 10 * time.Second
-	idleTimeout    = 2 * time.Minute
 )
 
 // replica is a running agent.
@@ -227,54 +218,6 @@ func (r *replica) address() string {
 	return net.JoinHostPort(host, r.port())
 }
 
-// serve runs the replica until it must stop, and stops it.
-func (r *replica) serve(ctx, alive context.Context) error {
-	working, stopWork := context.WithCancel(alive)
-	defer stopWork()
-	var work sync.WaitGroup
-	rival := make(chan error, 1)
-	work.Go(func() { rival <- r.heartbeat(working) })
-	work.Go(func() { r.manager.WatchAtlantis(working) })
-	work.Go(func() {
-		if ledger.Sleep(working, searchTimeout) && !r.process.Visible() {
-			r.Log.Warn("cannot see Atlantis's processes: while it is busy, commands wait 30 s for each other and no plan is copied or moved: " +
-				"run the agent on Linux, with /proc and as Atlantis's user")
-		}
-	})
-	err := r.adopt(ctx)
-	server := &http.Server{
-		Handler:           web.New(web.Config{Manager: r.manager, Atlantis: r.atlantis, Peers: r.peers, ClusterTLS: r.Client.TLS, Registry: r.registry}),
-		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, ErrorLog: slog.NewLogLogger(r.Log.Handler(), slog.LevelDebug),
-	}
-	defer server.Close()
-	if err == nil {
-		work.Go(func() { r.manager.Run(working) })
-		go func() {
-			_ = server.Serve(r.peers.Listen(netutil.LimitListener(r.listener, connectionsMax), r.certificate))
-		}()
-		r.Log.Info("serving Atlantis", "listen", r.listener.Addr().String(), "advertise", r.manager.Self.Address, "atlantis_pid", r.process.PID())
-		select {
-		case <-ctx.Done():
-		case <-r.process.Exited():
-		case err = <-rival:
-		}
-	}
-	patience, cancel := context.WithTimeout(alive, r.StopTimeout)
-	defer cancel()
-	if err == nil {
-		r.drain(patience)
-	}
-	select {
-	case <-r.process.Exited():
-		err = fmt.Errorf("the Atlantis process has exited: %w", cmp.Or(r.process.ExitError(), errors.New("exit status 0")))
-	default:
-	}
-	applying := r.manager.Applying()
-	stopWork()
-	work.Wait()
-	return cmp.Or(err, r.stop(patience, server, applying))
-}
-
 func (r *replica) adopt(ctx context.Context) error {
 	if r.Adopt {
 		return r.manager.Adopt(ctx)
@@ -307,54 +250,4 @@ func (r *replica) heartbeat(ctx context.Context) error {
 		healthy = err == nil
 	}
 	return nil
-}
-
-// drain hands over all pull requests, each when its commands have finished. It gives up if Atlantis exits.
-func (r *replica) drain(ctx context.Context) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	select {
-	case <-r.process.Exited():
-		return
-	default:
-	}
-	go func() {
-		select {
-		case <-r.process.Exited():
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	r.Log.Info("stopping: handing over the pull requests")
-	r.manager.Stop()
-	announce, stop := context.WithTimeout(ctx, 2*tryTimeout)
-	_ = r.registration.Renew(announce, func(self *ledger.Replica) { self.Stopping = true }) // the heartbeat repeats it
-	stop()
-	r.manager.Drain(ctx)
-}
-
-// stop leaves the cluster and ends Atlantis. An apply that Atlantis has left behind is given time to write its state.
-func (r *replica) stop(patience context.Context, server *http.Server, applying bool) error {
-	brief, cancel := context.WithTimeout(context.Background(), flushTimeout)
-	defer cancel()
-	leave, stop := context.WithTimeout(brief, 2*tryTimeout)
-	_ = r.registration.Remove(leave) // otherwise it expires
-	stop()
-	_ = server.Shutdown(brief)
-	r.process.Terminate()
-	var err error
-	select {
-	case <-r.process.Exited():
-	case <-patience.Done():
-		err = fmt.Errorf("killed Atlantis: its commands did not finish within --stop-timeout %s", r.StopTimeout)
-	}
-	if applying && err == nil {
-		r.Log.Warn("waiting for the Terraform process that Atlantis has left")
-		select {
-		case <-r.process.Orphaned():
-		case <-patience.Done():
-		}
-	}
-	r.process.KillAll()
-	return cmp.Or(err, flush(r.front))
 }
