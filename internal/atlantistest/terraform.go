@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/lockcluster/lockcluster/internal/fakeforge"
 )
 
 // mainTF returns a project that needs no provider and whose apply records its version.
@@ -21,6 +23,15 @@ resource "terraform_data" "change" {
   }
 }
 `, version)
+}
+
+// Projects returns a version of projects. [Rig.Ran] names each as PROJECT@VERSION.
+func Projects(version string, projects ...string) fakeforge.Files {
+	files := fakeforge.Files{}
+	for _, project := range projects {
+		files[project+"/main.tf"] = mainTF(version)
+	}
+	return files
 }
 
 // wrapperScript adds the plan step to Terraform. The apply step is a provisioner.
