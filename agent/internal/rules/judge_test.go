@@ -200,7 +200,7 @@ func (w *world) unrest(p *pull) string {
 		return !slices.Contains(w.tickets, ticket{wait.Ticket, p, wait.Keys[0].Path})
 	}):
 		return "waits without a ticket"
-	case slices.ContainsFunc(w.status(p).Projects, ledger.HasPlan) && !slices.ContainsFunc(w.replicas, func(r *process) bool {
+	case w.status(p).Stored != nil && !slices.ContainsFunc(w.replicas, func(r *process) bool {
 		return r != p.owner && !r.dead && r.archives[s.Seal.Digest] != nil
 	}):
 		return "has no copy"

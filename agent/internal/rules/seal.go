@@ -14,7 +14,7 @@ const copyPause = 30 * time.Second
 
 // copier keeps a copy of a pull request's plans on another replica.
 type copier struct {
-	mark      string // of the files, if they hold a plan
+	mark      string // of the files, if they need a copy
 	to        string // the process that a copy is being made for
 	confirmed string // the process that has confirmed a copy since the handover began
 	failed    []string
@@ -32,11 +32,12 @@ func MarkOf(state *ledger.State, status ledger.Status) string {
 	return fmt.Sprintf("%x", sum.Sum(nil)[:16])
 }
 
-// markFiles records which state the files belong to, and offers them for a copy if they hold a plan.
+// markFiles records which state the files belong to, and offers them for a copy. Atlantis needs the clone even
+// without a plan: it fails an apply that finds none.
 func (p *Pull) markFiles(s Status) {
 	mark := MarkOf(&p.State, s.Status)
 	p.do(Mark{mark})
-	if !slices.ContainsFunc(s.Projects, ledger.HasPlan) {
+	if s.Stored == nil {
 		mark = ""
 	}
 	if mark != p.copier.mark {
