@@ -190,11 +190,10 @@ func TestChangedProvider(t *testing.T) {
 	if pack(t, s, 1) == before {
 		t.Error("the provider's old digest was reused")
 	}
-	cache := snapshot(t, s.cache.Name())
-	if err := s.Restore(t.Context(), before, "a/b", 1); err == nil || !strings.Contains(err.Error(), "other content") {
-		t.Errorf("got %v", err)
-	}
-	expectFiles(t, s.cache.Name(), cache)
+	cache := snapshot(t, s.inCache(provider))
+	check(t, s.Restore(t.Context(), before, "a/b", 1))
+	expectContent(t, s.dataDir+"/repos/a/b/1/default/provider/plugin", "provider binary")
+	expectFiles(t, s.inCache(provider), cache)
 }
 
 // expectRefused checks that a Restore of a/b#1 fails, deletes its files, and changes no others.

@@ -2,7 +2,10 @@ package archive
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"io"
 	"io/fs"
@@ -21,40 +24,59 @@ import (
 // or one of its providers exceeds a limit.
 func (s *Store) Pack(ctx context.Context, repo string, number int) (digest string, err error) {
 	defer s.begin()()
-	p := workdir.Pull{Repo: repo, Number: number}
-	m := manifest{Version: formatVersion, Repo: repo, Number: number, DataDir: s.dataDir, PlanDir: s.planDir, Providers: map[string]string{}}
-	err = s.walkPull(ctx, p, func(f file, _ string) (err error) {
-		if dir, ok := s.linkedProvider(f); ok && m.Providers[dir] == "" {
-			m.Providers[dir], err = s.packProvider(ctx, dir)
-		}
-		return err
-	})
-	if err == nil {
-		digest, err = s.write("", func(w io.Writer) error {
-			t := s.newPacker(ctx, w)
-			if err := m.write(t.Writer); err != nil {
-				return err
-			}
-			if err := s.walkPull(ctx, p, t.add); err != nil {
-				return err
-			}
-			return t.Close()
-		})
-	}
+	digest, err = s.pack(ctx, workdir.Pull{Repo: repo, Number: number}, sink{s.Has, s.write})
 	if err != nil {
 		return "", fmt.Errorf("archive %s#%d: %w", repo, number, err)
 	}
 	return digest, nil
 }
 
+// sink receives blobs. Its functions are those of a [Store].
+type sink struct {
+	has   func(digest string) bool
+	write func(want string, produce func(io.Writer) error) (digest string, err error)
+}
+
+// hashOnly computes digests and stores nothing.
+var hashOnly = sink{
+	has: func(string) bool { return true },
+	write: func(_ string, produce func(io.Writer) error) (string, error) {
+		sum := sha256.New()
+		err := produce(sum)
+		return hex.EncodeToString(sum.Sum(nil)), err
+	},
+}
+
+func (s *Store) pack(ctx context.Context, p workdir.Pull, to sink) (digest string, err error) {
+	providers, links, err := s.survey(ctx, p, to)
+	if err != nil {
+		return "", err
+	}
+	m := manifest{Version: formatVersion, Repo: p.Repo, Number: p.Number, DataDir: s.dataDir, PlanDir: s.planDir, Providers: providers}
+	return to.write("", func(w io.Writer) error {
+		t := s.newPacker(ctx, w)
+		if err := m.write(t.Writer); err != nil {
+			return err
+		}
+		err := s.walkPull(ctx, p, func(f file, name string) error {
+			f.link = cmp.Or(links[name], f.link)
+			return t.add(f, name)
+		})
+		if err != nil {
+			return err
+		}
+		return t.Close()
+	})
+}
+
 // file is a directory, regular file or symbolic link.
 type file struct {
-	root   *os.Root
-	path   string // in root
-	mode   fs.FileMode
-	size   int64
-	time   time.Time
-	target string // of a link
+	root *os.Root
+	path string // in root
+	mode fs.FileMode
+	size int64
+	time time.Time
+	link
 }
 
 // walkPull visits the pull request's files, each with its name in the archive.
@@ -155,6 +177,9 @@ func (t *packer) add(f file, name string) error {
 		h.Typeflag = tar.TypeDir
 	case fs.ModeSymlink:
 		h.Typeflag, h.Linkname = tar.TypeSymlink, f.target
+		if f.reach != carried {
+			h.PAXRecords = map[string]string{reachRecord: string(f.reach)}
+		}
 	default:
 		opened, err := f.open()
 		if err != nil {

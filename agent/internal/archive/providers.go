@@ -4,14 +4,12 @@ import (
 	"archive/tar"
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -30,9 +28,17 @@ func isProviderDir(dir string) bool {
 	return fs.ValidPath(dir) && strings.Count(dir, "/") == 4 && !strings.HasPrefix(dir, workdir.Staging+"/")
 }
 
+// privateDir returns a place in the plugin cache for one content of a provider. No registry has that host, so
+// Terraform never offers it to other pull requests under the provider's name.
+func privateDir(dir, digest string) string {
+	return "lockcluster.invalid/" + digest + "/" + strings.SplitN(dir, "/", 3)[2]
+}
+
+func (s *Store) inCache(dir string) string { return s.cache.Name() + "/" + dir }
+
 // linkedProvider returns the provider in the plugin cache that a file links to.
 func (s *Store) linkedProvider(f file) (dir string, ok bool) {
-	dir, ok = strings.CutPrefix(f.target, s.cache.Name()+"/")
+	dir, ok = strings.CutPrefix(f.target, s.inCache(""))
 	if !ok || !isProviderDir(dir) {
 		return "", false
 	}
@@ -40,18 +46,17 @@ func (s *Store) linkedProvider(f file) (dir string, ok bool) {
 	return dir, err == nil && info.IsDir()
 }
 
-// packProvider stores a provider unless it is stored, and returns its digest.
-func (s *Store) packProvider(ctx context.Context, dir string) (string, error) {
+// packProvider passes the provider in a directory to a sink unless that has it, and returns its digest.
+func (s *Store) packProvider(ctx context.Context, source string, to sink) (string, error) {
 	s.providing.Lock()
 	defer s.providing.Unlock()
-	return s.providerDigest(ctx, dir, s.Has, func(produce func(io.Writer) error) (string, error) { return s.write("", produce) })
+	return s.providerDigest(ctx, source, to)
 }
 
-// providerDigest returns the remembered digest of a provider if it is current and usable.
-// Otherwise it passes the provider's blob to consume, which returns the digest.
-func (s *Store) providerDigest(ctx context.Context, dir string, usable func(digest string) bool, consume func(func(io.Writer) error) (string, error)) (string, error) {
+// providerDigest is packProvider for a caller that holds providing.
+func (s *Store) providerDigest(ctx context.Context, source string, to sink) (string, error) {
 	// This follows links: with an unpacked filesystem mirror, the cache links to the mirror.
-	root, err := os.OpenRoot(filepath.Join(s.cache.Name(), dir))
+	root, err := os.OpenRoot(source)
 	if err != nil {
 		return "", err
 	}
@@ -65,10 +70,10 @@ func (s *Store) providerDigest(ctx context.Context, dir string, usable func(dige
 		return "", err
 	}
 	now := hashedAt{listing: string(listing.Sum(nil))}
-	if old := s.hashed[dir]; old.listing == now.listing && usable(old.digest) {
+	if old := s.hashed[source]; old.listing == now.listing && to.has(old.digest) {
 		return old.digest, nil
 	}
-	now.digest, err = consume(func(w io.Writer) error {
+	now.digest, err = to.write("", func(w io.Writer) error {
 		t := s.newPacker(ctx, w)
 		err := walk(ctx, root, ".", func(f file) error {
 			if f.path == "." {
@@ -88,23 +93,34 @@ func (s *Store) providerDigest(ctx context.Context, dir string, usable func(dige
 		return t.Close()
 	})
 	if err == nil {
-		s.hashed[dir] = now
+		s.hashed[source] = now
 	}
 	return now.digest, err
 }
 
-// restoreProvider installs a provider in the plugin cache. It never replaces one, because Terraform
-// may be running it.
-func (s *Store) restoreProvider(ctx context.Context, dir, digest string, space *budget) error {
+// restoreProvider installs a provider in the plugin cache, and returns where. Other content at dir stays, because
+// Terraform may be running it.
+func (s *Store) restoreProvider(ctx context.Context, dir, digest string, space *budget) (string, error) {
 	s.providing.Lock()
 	defer s.providing.Unlock()
-	have, err := s.providerDigest(ctx, dir, func(string) bool { return true }, hashOnly)
-	if err == nil && have != digest {
-		err = errors.New("the plugin cache holds other content for this version")
+	private := privateDir(dir, digest)
+	for _, place := range []string{dir, private} {
+		switch have, err := s.providerDigest(ctx, s.inCache(place), hashOnly); {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil || have == digest:
+			return place, err
+		}
+		if _, err := s.cache.Lstat(place); errors.Is(err, fs.ErrNotExist) {
+			return place, s.installProvider(ctx, place, digest, space)
+		}
 	}
-	if !errors.Is(err, fs.ErrNotExist) {
-		return err
+	if err := s.cache.RemoveAll(private); err != nil { // it is damaged
+		return "", err
 	}
+	return private, s.installProvider(ctx, private, digest, space)
+}
+
+func (s *Store) installProvider(ctx context.Context, dir, digest string, space *budget) error {
 	stage, err := newStage(s.cache, providerTree)
 	if err != nil {
 		return err
@@ -122,10 +138,4 @@ func (s *Store) restoreProvider(ctx context.Context, dir, digest string, space *
 		return err
 	}
 	return s.cache.Rename(stage.dir+"/"+providerTree, dir)
-}
-
-func hashOnly(produce func(io.Writer) error) (string, error) {
-	sum := sha256.New()
-	err := produce(sum)
-	return hex.EncodeToString(sum.Sum(nil)), err
 }

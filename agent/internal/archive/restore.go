@@ -74,9 +74,14 @@ func (s *Store) restore(ctx context.Context, digest string, p workdir.Pull) erro
 		}
 	}
 	space = budget(s.limits.MaxTotal)
+	moved := map[string]string{}
 	for dir, digest := range m.Providers {
-		if err := s.restoreProvider(ctx, dir, digest, &space); err != nil {
+		place, err := s.restoreProvider(ctx, dir, digest, &space)
+		if err != nil {
 			return fmt.Errorf("provider %s: %w", dir, err)
+		}
+		if place != dir {
+			moved[s.inCache(dir)] = s.inCache(place)
 		}
 	}
 	for i, stage := range stages {
@@ -89,7 +94,7 @@ func (s *Store) restore(ctx context.Context, digest string, p workdir.Pull) erro
 			}
 		}
 	}
-	return nil
+	return s.connectLinks(p, u.links, moved)
 }
 
 // stagedNames returns the top entries of a stage. It rejects those that would be, or lead to, the
@@ -175,9 +180,10 @@ type unpacker struct {
 	into   map[string]*os.Root // by top directory
 	budget *budget
 	sync   bool
+	links  []*tar.Header // that it has written
 }
 
-func (u unpacker) unpack(ctx context.Context, r *tar.Reader) error {
+func (u *unpacker) unpack(ctx context.Context, r *tar.Reader) error {
 	buffer := make([]byte, bufferSize)
 	for ctx.Err() == nil {
 		h, err := r.Next()
@@ -204,6 +210,7 @@ func (u unpacker) unpack(ctx context.Context, r *tar.Reader) error {
 			}
 		case tar.TypeSymlink:
 			err = root.Symlink(h.Linkname, name)
+			u.links = append(u.links, h)
 		case tar.TypeReg:
 			err = u.writeFile(root, name, h, contextReader{ctx, r}, buffer)
 		default:
@@ -218,7 +225,7 @@ func (u unpacker) unpack(ctx context.Context, r *tar.Reader) error {
 	return ctx.Err()
 }
 
-func (u unpacker) writeFile(root *os.Root, name string, h *tar.Header, content io.Reader, buffer []byte) error {
+func (u *unpacker) writeFile(root *os.Root, name string, h *tar.Header, content io.Reader, buffer []byte) error {
 	if holdsURLs(name) {
 		text, err := readGitFile(name, content)
 		if err == nil {

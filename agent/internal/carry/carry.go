@@ -79,7 +79,7 @@ func (c *Carrier) Restore(ctx context.Context, id ledger.PullID, digest string) 
 	return limited(ctx, c.restoring, func() error {
 		err := c.store.Restore(ctx, digest, id.Repo, id.Number)
 		for _, from := range c.mirror.Replicas() {
-			if err == nil || errors.Is(err, archive.ErrOtherPath) {
+			if err == nil || errors.Is(err, archive.ErrOtherPath) || errors.Is(err, archive.ErrIncomplete) {
 				break
 			}
 			if from.Boot != c.self.Boot && from.Paths == c.self.Paths && c.fetch(ctx, from, digest) == nil {
