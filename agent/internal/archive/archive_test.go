@@ -196,7 +196,7 @@ func TestChangedProvider(t *testing.T) {
 	expectFiles(t, s.inCache(provider), cache)
 }
 
-// expectRefused checks that a Restore of a/b#1 fails, deletes its files, and changes no others.
+// expectRefused checks that a Restore of a/b#1 fails, and changes no files.
 func expectRefused(ctx context.Context, t *testing.T, s *Store, digest string, want error) {
 	t.Helper()
 	all := func() map[string]string {
@@ -205,7 +205,6 @@ func expectRefused(ctx context.Context, t *testing.T, s *Store, digest string, w
 		return files
 	}
 	files := all()
-	maps.DeleteFunc(files, func(name, _ string) bool { return strings.Contains(name, "/a/b/1/default/") })
 	expectError(t, s.Restore(ctx, digest, "a/b", 1), want)
 	if got := all(); !maps.Equal(got, files) {
 		t.Fatalf("got %q\nwant %q", got, files)
@@ -226,8 +225,8 @@ func TestRestoreRefuses(t *testing.T) {
 
 	blobs, err := s.Blobs(digest)
 	check(t, err)
-	check(t, s.cache.RemoveAll(provider))
-	check(t, s.root.Remove(blobs[0]))
+	check(t, s.cache.Root().RemoveAll(provider))
+	check(t, s.root.Root().Remove(blobs[0]))
 	expectRefused(t.Context(), t, s, digest, fs.ErrNotExist)
 }
 
@@ -236,10 +235,10 @@ func TestDamagedBlobs(t *testing.T) {
 	digest := pack(t, s, 1)
 	blobs, err := s.Blobs(digest)
 	check(t, err)
-	check(t, s.cache.RemoveAll(provider))
+	check(t, s.cache.Root().RemoveAll(provider))
 	random := testutil.Rand(t)
 	for _, blob := range blobs {
-		whole, err := s.root.ReadFile(blob)
+		whole, err := s.root.Root().ReadFile(blob)
 		check(t, err)
 		for i := range 20 {
 			data, at := slices.Clone(whole), int(random.Uint32())%len(whole)
@@ -247,7 +246,7 @@ func TestDamagedBlobs(t *testing.T) {
 				data = data[:at]
 			}
 			expectError(t, s.Put(blob, bytes.NewReader(data)), ErrDamaged)
-			check(t, s.root.WriteFile(blob, data, 0o600))
+			check(t, s.root.Root().WriteFile(blob, data, 0o600))
 			expectRefused(t.Context(), t, s, digest, ErrDamaged)
 			if s.Has(blob) {
 				t.Fatal("the damaged blob is still stored")
@@ -389,7 +388,7 @@ func TestConcurrentRestoresShareAProvider(t *testing.T) {
 	s := planned(t, roomy)
 	digests := []string{pack(t, s, 1), pack(t, s, 2)}
 	cache := snapshot(t, s.cache.Name())
-	check(t, s.cache.RemoveAll(provider))
+	check(t, s.cache.Root().RemoveAll(provider))
 	var group sync.WaitGroup
 	for i, digest := range digests {
 		group.Go(func() {

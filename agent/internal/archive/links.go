@@ -59,7 +59,7 @@ func holdsProvider(source, dir string) bool {
 
 // inTrees reports whether a path without links is at or below dir in one of the trees.
 func (s *Store) inTrees(resolved, dir string) bool {
-	return slices.ContainsFunc(s.trees, func(tree *os.Root) bool {
+	return slices.ContainsFunc(s.repos, func(tree *workdir.Dir) bool {
 		top, err := filepath.EvalSymlinks(filepath.Join(tree.Name(), dir))
 		return err == nil && strings.HasPrefix(resolved+"/", top+"/")
 	})
@@ -96,9 +96,9 @@ func (s *Store) survey(ctx context.Context, p workdir.Pull, to sink) (map[string
 }
 
 // locate returns the tree of an archived file, and its path there. The tree is nil if the name is invalid.
-func (s *Store) locate(p workdir.Pull, name string) (*os.Root, string) {
+func locate(trees workdir.Trees, p workdir.Pull, name string) (*os.Root, string) {
 	top, name, _ := strings.Cut(name, "/")
-	trees, i := s.trees, slices.Index(treeNames, top)
+	i := slices.Index(treeNames, top)
 	if i < 0 || i >= len(trees) {
 		return nil, ""
 	}
@@ -107,10 +107,10 @@ func (s *Store) locate(p workdir.Pull, name string) (*os.Root, string) {
 
 // connectLinks points restored links at the providers that were installed elsewhere. It returns [ErrIncomplete] if a
 // link dangles that did not when it was packed. In an older agent's archive that is assumed of links to providers.
-func (s *Store) connectLinks(p workdir.Pull, links []*tar.Header, moved map[string]string) error {
+func connectLinks(trees workdir.Trees, p workdir.Pull, links []*tar.Header, moved map[string]string) error {
 	for _, h := range links {
 		if target := moved[h.Linkname]; target != "" {
-			tree, name := s.locate(p, h.Name)
+			tree, name := locate(trees, p, h.Name)
 			if err := errors.Join(tree.Remove(name), tree.Symlink(target, name)); err != nil {
 				return err
 			}
@@ -118,7 +118,7 @@ func (s *Store) connectLinks(p workdir.Pull, links []*tar.Header, moved map[stri
 	}
 	for _, h := range links {
 		if r := reach(h.PAXRecords[reachRecord]); r == outside || r == carried && installedFrom(h.Name, h.Linkname) != "" {
-			tree, name := s.locate(p, h.Name)
+			tree, name := locate(trees, p, h.Name)
 			if _, err := os.Stat(filepath.Join(tree.Name(), name)); err != nil {
 				return fmt.Errorf("%w: %.200q links to %.200q: provide that on every replica", ErrIncomplete, name, h.Linkname)
 			}

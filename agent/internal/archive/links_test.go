@@ -87,7 +87,7 @@ func TestLinksThatAreNotCarried(t *testing.T) {
 
 			check(t, os.RemoveAll(top+tc.target))
 			dangling := pack(t, s, 1)
-			expectRefused(t.Context(), t, s, digest, ErrIncomplete)
+			expectError(t, s.Restore(t.Context(), digest, "a/b", 1), ErrIncomplete)
 			check(t, s.Restore(t.Context(), dangling, "a/b", 1))
 		})
 	}
@@ -109,7 +109,7 @@ func TestOlderArchiveWithoutItsProvider(t *testing.T) {
 	}
 	check(t, w.Close())
 	digest := put(t, s, data.Bytes())
-	expectRefused(t.Context(), t, s, digest, ErrIncomplete)
+	expectError(t, s.Restore(t.Context(), digest, "a/b", 1), ErrIncomplete)
 	writeFile(t, cached+executable, "binary", 0o755)
 	check(t, s.Restore(t.Context(), digest, "a/b", 1))
 }

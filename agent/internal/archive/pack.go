@@ -81,8 +81,8 @@ type file struct {
 
 // walkPull visits the pull request's files, each with its name in the archive.
 func (s *Store) walkPull(ctx context.Context, p workdir.Pull, visit func(f file, name string) error) error {
-	for i, tree := range s.trees {
-		names, err := s.trees.Entries(tree, p)
+	for i, tree := range s.repos.Trees() {
+		names, err := s.repos.Trees().Entries(tree, p)
 		if err != nil {
 			return err
 		}

@@ -105,23 +105,22 @@ func (s *Store) restoreProvider(ctx context.Context, dir, digest string, space *
 	defer s.providing.Unlock()
 	private := privateDir(dir, digest)
 	for _, place := range []string{dir, private} {
-		switch have, err := s.providerDigest(ctx, s.inCache(place), hashOnly); {
-		case errors.Is(err, fs.ErrNotExist):
-		case err != nil || have == digest:
-			return place, err
-		}
-		if _, err := s.cache.Lstat(place); errors.Is(err, fs.ErrNotExist) {
+		if _, err := s.cache.Root().Lstat(place); errors.Is(err, fs.ErrNotExist) {
 			return place, s.installProvider(ctx, place, digest, space)
 		}
+		have, err := s.providerDigest(ctx, s.inCache(place), hashOnly)
+		if have == digest || err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return place, err
+		}
 	}
-	if err := s.cache.RemoveAll(private); err != nil { // it is damaged
+	if err := s.cache.Root().RemoveAll(private); err != nil { // it is damaged
 		return "", err
 	}
 	return private, s.installProvider(ctx, private, digest, space)
 }
 
 func (s *Store) installProvider(ctx context.Context, dir, digest string, space *budget) error {
-	stage, err := newStage(s.cache, providerTree)
+	stage, err := newStage(s.cache.Root(), providerTree)
 	if err != nil {
 		return err
 	}
@@ -134,8 +133,8 @@ func (s *Store) installProvider(ctx context.Context, dir, digest string, space *
 	if err != nil {
 		return err
 	}
-	if err := s.cache.MkdirAll(path.Dir(dir), 0o755); err != nil {
+	if err := s.cache.Root().MkdirAll(path.Dir(dir), 0o755); err != nil {
 		return err
 	}
-	return s.cache.Rename(stage.dir+"/"+providerTree, dir)
+	return s.cache.Root().Rename(stage.dir+"/"+providerTree, dir)
 }

@@ -29,7 +29,7 @@ func TestReleasedArchive(t *testing.T) {
 		blobs, err := s.Blobs(files["digest"])
 		check(t, err)
 		for _, blob := range blobs {
-			content, err := s.root.ReadFile(blob)
+			content, err := s.root.Root().ReadFile(blob)
 			check(t, err)
 			files[s.root.Name()+"/"+blob] = string(content)
 		}

@@ -19,20 +19,15 @@ import (
 )
 
 // Restore replaces a pull request's files with those of a stored archive, and adds missing providers
-// to the plugin cache. After any error the pull request has no files. Like the files that Atlantis
-// writes, the restored ones are not synced to disk.
+// to the plugin cache. The old files stay until the new ones are unpacked and verified. Like the files
+// that Atlantis writes, the restored ones are not synced to disk.
 func (s *Store) Restore(ctx context.Context, digest, repo string, number int) error {
 	defer s.begin()()
 	s.Has(digest) // so that Keep spares it and its providers
 	p := workdir.Pull{Repo: repo, Number: number}
-	err := s.trees.CheckPlace(p)
+	err := s.repos.Trees().CheckPlace(p)
 	if err == nil {
-		err = s.trees.Remove(p)
-	}
-	if err == nil {
-		if err = s.restore(ctx, digest, p); err != nil {
-			err = errors.Join(asFull(err), s.trees.Remove(p))
-		}
+		err = asFull(s.restore(ctx, digest, p))
 	}
 	if err != nil {
 		return fmt.Errorf("restore %s#%d: %w", repo, number, err)
@@ -44,7 +39,7 @@ func (s *Store) restore(ctx context.Context, digest string, p workdir.Pull) erro
 	space := budget(s.limits.MaxArchive)
 	u := unpacker{store: s, into: map[string]*os.Root{}, budget: &space}
 	var stages []*stage
-	for i, tree := range s.trees {
+	for i, tree := range s.repos.Trees() {
 		stage, err := newStage(tree, p.Dir())
 		if err != nil {
 			return err
@@ -84,6 +79,9 @@ func (s *Store) restore(ctx context.Context, digest string, p workdir.Pull) erro
 			moved[s.inCache(dir)] = s.inCache(place)
 		}
 	}
+	if err := s.repos.Trees().Remove(p); err != nil {
+		return err
+	}
 	for i, stage := range stages {
 		for _, name := range names[i] {
 			if err := stage.tree.MkdirAll(p.Dir(), 0o700); err != nil {
@@ -94,7 +92,7 @@ func (s *Store) restore(ctx context.Context, digest string, p workdir.Pull) erro
 			}
 		}
 	}
-	return s.connectLinks(p, u.links, moved)
+	return connectLinks(s.repos.Trees(), p, u.links, moved)
 }
 
 // stagedNames returns the top entries of a stage. It rejects those that would be, or lead to, the
@@ -107,7 +105,7 @@ func (s *Store) stagedNames(p workdir.Pull, stage *stage, staged workdir.Trees) 
 	var names []string
 	for _, entry := range entries {
 		name := entry.Name()
-		for _, trees := range []workdir.Trees{s.trees, staged} {
+		for _, trees := range []workdir.Trees{s.repos.Trees(), staged} {
 			owns, err := trees.Owns(p, name)
 			if err != nil {
 				return nil, err

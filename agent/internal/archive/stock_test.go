@@ -63,7 +63,7 @@ func applyRestoredPlan(t *testing.T, merge bool) {
 
 	// Only atlantis.db survives, in place of the cluster.
 	atlantis.Kill()
-	for _, lost := range []string{s.trees[0].Name(), s.cache.Name(), s.root.Name(), settings.PlanDir, dir + "/mirror", dir + "/runs"} {
+	for _, lost := range []string{s.repos.Trees()[0].Name(), s.cache.Name(), s.root.Name(), settings.PlanDir, dir + "/mirror", dir + "/runs"} {
 		check(t, os.RemoveAll(lost))
 	}
 	rig.Start("atlantis", addr, command, env)
@@ -86,7 +86,7 @@ func applyRestoredPlan(t *testing.T, merge bool) {
 	check(t, err)
 
 	// Atlantis updates the restored clone for a new commit instead of cloning again.
-	witness := s.trees[0].Name() + "/" + atlantistest.RepoName + "/1/default/witness"
+	witness := s.repos.Trees()[0].Name() + "/" + atlantistest.RepoName + "/1/default/witness"
 	writeFile(t, witness, "", 0o600)
 	atlantistest.ProviderMirror(t, dir)
 	pull.Push("a").Expect("2 to add")

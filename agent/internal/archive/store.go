@@ -67,15 +67,16 @@ type Store struct {
 	dataDir, planDir string
 	limits           Limits
 	credentials      func(host string) (string, error)
-	root             *os.Root // the store's folder
-	cache            *os.Root // Atlantis's plugin cache
-	trees            workdir.Trees
+	root             *workdir.Dir // the store's folder
+	cache            *workdir.Dir // Atlantis's plugin cache
+	repos            workdir.Repos
 
 	providing sync.Mutex          // serializes work on providers, and guards hashed
-	hashed    map[string]hashedAt // by path in the plugin cache
+	hashed    map[string]hashedAt // by directory
 
 	mu      sync.Mutex // guards what follows, and changes to the set of blobs
 	used    int64
+	pending int64               // the part of used that is being written
 	running map[*time.Time]bool // when each running operation began
 }
 
@@ -99,48 +100,41 @@ func Open(dataDir, planDir string, l Limits, options ...Option) (*Store, error) 
 }
 
 func (s *Store) open(planDir string) (err error) {
-	if s.trees, err = workdir.Open(s.dataDir, planDir); err != nil {
+	if s.repos, err = workdir.Open(s.dataDir, planDir); err != nil {
 		return err
 	}
-	if len(s.trees) > 1 {
+	if len(s.repos) > 1 {
 		s.planDir = filepath.Clean(planDir)
 	}
-	if s.root, err = createRoot(filepath.Join(s.dataDir, "lockcluster", "archives")); err != nil {
+	if s.root, err = workdir.OpenDir(filepath.Join(s.dataDir, "lockcluster", "archives")); err != nil {
 		return err
 	}
-	if s.cache, err = createRoot(filepath.Join(s.dataDir, "plugin-cache")); err != nil {
+	if s.cache, err = workdir.OpenDir(filepath.Join(s.dataDir, "plugin-cache")); err != nil {
 		return err
 	}
-	for _, root := range append([]*os.Root{s.cache}, s.trees...) {
+	for _, root := range append(s.repos.Trees(), s.cache.Root()) {
 		if err := workdir.RemoveAll(root, workdir.Staging); err != nil {
 			return err
 		}
 	}
-	entries, err := fs.ReadDir(s.root.FS(), ".")
+	entries, err := fs.ReadDir(s.root.Root().FS(), ".")
 	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
 		if validDigest(entry.Name()) {
 			s.used += s.size(entry.Name())
-		} else if err := s.root.RemoveAll(entry.Name()); err != nil {
+		} else if err := s.root.Root().RemoveAll(entry.Name()); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func createRoot(dir string) (*os.Root, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
-	}
-	return os.OpenRoot(dir)
-}
-
 // Close releases the store's directories.
 func (s *Store) Close() error {
-	errs := []error{s.trees.Close()}
-	for _, root := range []*os.Root{s.root, s.cache} {
+	errs := []error{s.repos.Close()}
+	for _, root := range []*workdir.Dir{s.root, s.cache} {
 		if root != nil {
 			errs = append(errs, root.Close())
 		}
@@ -156,7 +150,7 @@ func (s *Store) Used() int64 {
 }
 
 func (s *Store) size(digest string) int64 {
-	info, err := s.root.Stat(digest)
+	info, err := s.root.Root().Stat(digest)
 	if err != nil {
 		return 0
 	}
@@ -168,14 +162,14 @@ func (s *Store) Has(digest string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	return validDigest(digest) && s.root.Chtimes(digest, now, now) == nil
+	return validDigest(digest) && s.root.Root().Chtimes(digest, now, now) == nil
 }
 
 func (s *Store) openBlob(digest string) (*os.File, error) {
 	if !validDigest(digest) {
 		return nil, fmt.Errorf("invalid digest %.80q: %w", digest, fs.ErrNotExist)
 	}
-	return s.root.Open(digest)
+	return s.root.Root().Open(digest)
 }
 
 // Get opens a blob. If it does not match its digest, the last read returns [ErrDamaged] instead of
@@ -211,7 +205,7 @@ func (v *verifier) Close() error { return v.file.Close() }
 // remove deletes a blob. The caller holds mu.
 func (s *Store) remove(digest string) error {
 	size := s.size(digest)
-	if err := s.root.Remove(digest); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.root.Root().Remove(digest); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	s.used -= size
@@ -235,7 +229,7 @@ func (s *Store) Put(digest string, r io.Reader) error {
 // write stores what produce writes and returns its digest, which must be want unless that is "".
 func (s *Store) write(want string, produce func(io.Writer) error) (digest string, err error) {
 	name := "tmp-" + rand.Text()
-	f, err := s.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := s.root.Root().OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return "", asFull(err)
 	}
@@ -254,22 +248,23 @@ func (s *Store) write(want string, produce func(io.Writer) error) (digest string
 	if err := s.commit(name, digest, quota.charged, errors.Join(err, f.Close())); err != nil {
 		return "", asFull(err)
 	}
-	return digest, workdir.Sync(s.root, ".")
+	return digest, workdir.Sync(s.root.Root(), ".")
 }
 
 // commit renames a temporary file to its digest, or deletes it if writing it failed.
 func (s *Store) commit(name, digest string, size int64, err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.pending -= size
 	if err == nil {
 		replaced := s.size(digest)
-		if err = s.root.Rename(name, digest); err == nil {
+		if err = s.root.Root().Rename(name, digest); err == nil {
 			s.used -= replaced
 			return nil
 		}
 	}
 	s.used -= size
-	return errors.Join(err, s.root.Remove(name))
+	return errors.Join(err, s.root.Root().Remove(name))
 }
 
 // quotaWriter charges the store for each write before it happens.
@@ -301,6 +296,7 @@ func (q *quotaWriter) charge(n int64) error {
 	}
 	q.charged += n
 	s.used += n
+	s.pending += n
 	return nil
 }
 
@@ -336,9 +332,15 @@ func (s *Store) Keep(digests []string) error {
 			since = *began
 		}
 	}
-	entries, err := fs.ReadDir(s.root.FS(), ".")
+	entries, err := fs.ReadDir(s.root.Root().FS(), ".")
 	if err != nil {
 		return fmt.Errorf("list archives: %w", err)
+	}
+	s.used = s.pending // others may have deleted blobs
+	for _, entry := range entries {
+		if validDigest(entry.Name()) {
+			s.used += s.size(entry.Name())
+		}
 	}
 	kept := map[string]bool{}
 	for _, digest := range digests {

@@ -29,7 +29,7 @@ type Pull = workdir.Pull
 // folder is the data directory or the plan directory.
 type folder struct {
 	path string
-	own  *os.Root // its ownFolder
+	own  *workdir.Dir // its ownFolder
 	id   string
 }
 
@@ -38,7 +38,7 @@ type folder struct {
 type Disk struct {
 	log     *slog.Logger
 	merge   bool
-	trees   workdir.Trees
+	repos   workdir.Repos
 	folders []folder // the data directory first
 	locks   []*os.File
 	writing sync.Mutex // guards the temporary file of write
@@ -47,12 +47,12 @@ type Disk struct {
 // OpenDisk creates and locks the directories. It waits a few seconds for another agent to exit, and
 // up to a minute for the processes that an earlier Atlantis left behind.
 func OpenDisk(ctx context.Context, s Settings, log *slog.Logger) (*Disk, error) {
-	trees, err := workdir.Open(s.DataDir, s.PlanDir)
+	repos, err := workdir.Open(s.DataDir, s.PlanDir)
 	if err != nil {
 		return nil, fmt.Errorf("open Atlantis's directories: %w", err)
 	}
-	d := &Disk{log: log, merge: s.MergeCheckout, trees: trees}
-	for _, dir := range []string{s.DataDir, s.PlanDir}[:len(trees)] {
+	d := &Disk{log: log, merge: s.MergeCheckout, repos: repos}
+	for _, dir := range []string{s.DataDir, s.PlanDir}[:len(repos)] {
 		if err := d.openFolder(ctx, dir); err != nil {
 			return nil, errors.Join(err, d.Close())
 		}
@@ -69,7 +69,7 @@ func (d *Disk) openFolder(ctx context.Context, dir string) error {
 	if err := os.MkdirAll(filepath.Join(dir, ownFolder, "marks"), 0o700); err != nil {
 		return err
 	}
-	own, err := os.OpenRoot(filepath.Join(dir, ownFolder))
+	own, err := workdir.OpenDir(filepath.Join(dir, ownFolder))
 	if err != nil {
 		return err
 	}
@@ -80,10 +80,10 @@ func (d *Disk) openFolder(ctx context.Context, dir string) error {
 		return err
 	}
 	d.locks = append(d.locks, lock)
-	id, err := own.ReadFile("id")
+	id, err := own.Root().ReadFile("id")
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(id) == 0 {
 		id = []byte(rand.Text())
-		err = d.write(own, "id", id)
+		err = d.write(own.Root(), "id", id)
 	}
 	if err != nil {
 		return fmt.Errorf("identify %s: %w", dir, err)
@@ -151,7 +151,18 @@ func (d *Disk) Mark(repo string, number int, mark string) error {
 	if err != nil {
 		return err
 	}
-	return d.write(d.folders[0].own, markFile(p), data)
+	own := d.folders[0].own.Root()
+	if err := own.MkdirAll("marks", 0o700); err != nil { // a clean-up job may have deleted it
+		return err
+	}
+	return d.write(own, markFile(p), data)
+}
+
+// Cloned reports whether a pull request has a clone, or may have one that cannot be listed.
+func (d *Disk) Cloned(repo string, number int) bool {
+	p, trees := Pull{Repo: repo, Number: number}, d.repos.Trees()
+	names, err := trees.Entries(trees[0], p)
+	return err != nil || slices.ContainsFunc(names, func(name string) bool { return trees.IsClone(p.Dir() + "/" + name) })
 }
 
 // Marked returns a pull request's note, or "" if it has none or it is unreadable.
@@ -161,7 +172,7 @@ func (d *Disk) Marked(repo string, number int) string {
 
 func (d *Disk) readNote(name string) note {
 	var n note
-	if data, err := d.folders[0].own.ReadFile(name); err != nil || json.Unmarshal(data, &n) != nil {
+	if data, err := d.folders[0].own.Root().ReadFile(name); err != nil || json.Unmarshal(data, &n) != nil {
 		return note{}
 	}
 	return n
@@ -170,13 +181,13 @@ func (d *Disk) readNote(name string) note {
 // Remove deletes a pull request's mark, plans and clones. The mark goes first, so that it never
 // describes what an interrupted removal leaves.
 func (d *Disk) Remove(repo string, number int) error {
-	p, own := Pull{Repo: repo, Number: number}, d.folders[0].own
+	p, own := Pull{Repo: repo, Number: number}, d.folders[0].own.Root()
 	err := own.Remove(markFile(p))
 	if err == nil {
 		err = workdir.Sync(own, "marks")
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		err = d.trees.Remove(p)
+		err = d.repos.Trees().Remove(p)
 	}
 	if err != nil {
 		return fmt.Errorf("delete the files of %s#%d: %w", repo, number, err)
@@ -186,12 +197,12 @@ func (d *Disk) Remove(repo string, number int) error {
 
 // Pulls returns the pull requests that have a clone or a mark, sorted.
 func (d *Disk) Pulls() ([]Pull, error) {
-	pulls, err := d.trees.Pulls()
+	pulls, err := d.repos.Trees().Pulls()
 	if err != nil {
 		return nil, fmt.Errorf("list clones: %w", err)
 	}
-	marks, err := fs.ReadDir(d.folders[0].own.FS(), "marks")
-	if err != nil {
+	marks, err := fs.ReadDir(d.folders[0].own.Root().FS(), "marks")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list marks: %w", err)
 	}
 	for _, entry := range marks {
@@ -212,7 +223,7 @@ func (d *Disk) HasBoltDB() bool {
 // Close releases the directories.
 func (d *Disk) Close() error {
 	closeAll(d.locks)
-	errs := []error{d.trees.Close()}
+	errs := []error{d.repos.Close()}
 	for _, f := range d.folders {
 		errs = append(errs, f.own.Close())
 	}

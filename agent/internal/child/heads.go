@@ -20,17 +20,18 @@ var (
 // Heads returns the pull request's head commit in each of its clones, in the order of their workspaces.
 func (d *Disk) Heads(repo string, number int) ([]string, error) {
 	p := Pull{Repo: repo, Number: number}
-	names, err := d.trees.Entries(d.trees[0], p)
+	trees := d.repos.Trees()
+	names, err := trees.Entries(trees[0], p)
 	if err != nil {
 		return nil, err
 	}
 	var heads []string
 	for _, name := range names {
 		clone := p.Dir() + "/" + name
-		if !d.trees.IsClone(clone) {
+		if !trees.IsClone(clone) {
 			continue
 		}
-		git, err := fs.Sub(d.trees[0].FS(), clone+"/.git")
+		git, err := fs.Sub(trees[0].FS(), clone+"/.git")
 		if err != nil {
 			return nil, err
 		}

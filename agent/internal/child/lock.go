@@ -30,7 +30,7 @@ var (
 
 // acquire returns the locked file. It calls waiting once if the lock is held.
 func (l dirLock) acquire(ctx context.Context, dir folder, waiting func()) (*os.File, error) {
-	f, err := dir.own.OpenFile(l.file, os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := dir.own.Root().OpenFile(l.file, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", dir.path, err)
 	}

@@ -48,8 +48,8 @@ var ErrInsideClone = errors.New("the directory is inside another pull request's 
 type Trees []*os.Root
 
 // Open creates and opens the trees. planDir may be empty.
-func Open(dataDir, planDir string) (Trees, error) {
-	var trees Trees
+func Open(dataDir, planDir string) (Repos, error) {
+	var trees Repos
 	var first fs.FileInfo
 	for _, dir := range []string{dataDir, planDir} {
 		if dir == "" {
@@ -66,7 +66,7 @@ func Open(dataDir, planDir string) (Trees, error) {
 		if os.SameFile(first, info) {
 			continue
 		}
-		root, err := os.OpenRoot(dir)
+		root, err := OpenDir(dir)
 		if err != nil {
 			return nil, errors.Join(err, trees.Close())
 		}
@@ -76,15 +76,6 @@ func Open(dataDir, planDir string) (Trees, error) {
 		return nil, errors.New("no data directory")
 	}
 	return trees, nil
-}
-
-// Close closes the trees.
-func (t Trees) Close() error {
-	var errs []error
-	for _, root := range t {
-		errs = append(errs, root.Close())
-	}
-	return errors.Join(errs...)
 }
 
 // IsClone reports whether a directory below "repos" is a clone.

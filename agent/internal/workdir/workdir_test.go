@@ -19,11 +19,12 @@ func TestRemoveDeletesOnlyItsOwnFiles(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	trees, err := Open(dir+"/data", dir+"/plans")
+	repos, err := Open(dir+"/data", dir+"/plans")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer trees.Close()
+	defer repos.Close()
+	trees := repos.Trees()
 	if err := trees.CheckPlace(Pull{"a/b/1/default", 3}); !errors.Is(err, ErrInsideClone) {
 		t.Errorf("inside a clone: got %v", err)
 	}
