@@ -257,7 +257,7 @@ func TestRestoredBackupNeedsAPlanByAPerson(t *testing.T) {
 func TestGitLabThroughTwoAgents(t *testing.T) {
 	testutil.Long(t)
 	t.Parallel()
-	f := newFleet(t, atlantistest.Options{GitLab: true, Automerge: true}).pair()
+	f := newFleet(t, atlantistest.Options{Forge: fakeforge.GitLab, Automerge: true}).pair()
 	first := f.Open("a")
 	first.Expect("Ran Plan for dir: `a`", "1 to add")
 	owner, other := f.sides(first)

@@ -4,13 +4,14 @@ import (
 	"testing"
 
 	"github.com/lockcluster/lockcluster/internal/atlantistest"
+	"github.com/lockcluster/lockcluster/internal/fakeforge"
 	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
 // On GitLab, one merge request is planned and closed, and a second is planned, applied and merged.
 func TestGitLab(t *testing.T) {
 	testutil.Long(t)
-	rig := atlantistest.New(t, atlantistest.Options{GitLab: true, Automerge: true})
+	rig := atlantistest.New(t, atlantistest.Options{Forge: fakeforge.GitLab, Automerge: true})
 	atlantis := rig.StartAtlantis()
 
 	first := rig.Open("a")

@@ -1,5 +1,5 @@
-// Package atlantistest drives the stock Atlantis binary through pull requests on a fake GitHub or
-// GitLab, with git and Terraform. A test reads like a pull request:
+// Package atlantistest drives the stock Atlantis binary through pull requests on a fake forge,
+// with git and Terraform. A test reads like a pull request:
 //
 //	rig := atlantistest.New(t, atlantistest.Options{Automerge: true})
 //	rig.StartAtlantis(atlantistest.RedisFlags(nodes.All[0].RESP)...)
@@ -41,7 +41,7 @@ const patience = 2 * time.Minute
 type Options struct {
 	Projects  []string // top-level directories, each a Terraform project
 	Automerge bool
-	GitLab    bool // the forge is a GitLab instead of a GitHub
+	Forge     fakeforge.Kind
 	// RunSteps selects a custom workflow of only "run" steps. It starts no Terraform, so it is
 	// fast. It writes no plan file: apply with "atlantis apply -d PROJECT", which checks for none.
 	RunSteps bool
@@ -82,12 +82,8 @@ func New(t testing.TB, opts Options) *Rig {
 		t.Skip("git is not installed")
 	}
 	r := &Rig{t: t, dir: t.TempDir(), opts: opts}
-	start := fakeforge.Start
-	if opts.GitLab {
-		start = fakeforge.StartGitLab
-	}
 	var err error
-	r.Forge, err = start(filepath.Join(r.dir, "forge"))
+	r.Forge, err = fakeforge.StartKind(filepath.Join(r.dir, "forge"), opts.Forge)
 	r.check(err)
 	t.Cleanup(r.stop)
 	r.Repo, err = r.Forge.CreateRepo(RepoName, baseFiles(opts))

@@ -3,7 +3,6 @@ package fakeforge
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 	"net/http/cgi"
@@ -17,37 +16,6 @@ const bodyMax = 1 << 20
 // object is a JSON object in the forge's schema, with the fields that Atlantis reads.
 type object = map[string]any
 
-func user(login string) object { return object{"login": login} }
-
-func (c Comment) json() object { return object{"id": c.ID, "body": c.Body, "user": user(c.Author)} }
-
-func (r *Repo) json() object {
-	owner, name, _ := strings.Cut(r.Name, "/")
-	return object{
-		"full_name": r.Name, "name": name, "owner": user(owner), "default_branch": baseBranch, "allow_merge_commit": true,
-		"clone_url": r.cloneURL(),
-	}
-}
-
-func (r *Repo) cloneURL() string { return fmt.Sprintf("https://%s/%s.git", r.forge.Host, r.Name) }
-
-func (p *Pull) json() object {
-	state := "open"
-	if p.closed {
-		state = "closed"
-	}
-	var labels []object
-	for _, name := range p.labels {
-		labels = append(labels, object{"name": name})
-	}
-	return object{
-		"number": p.Number, "state": state, "merged": p.merged, "mergeable_state": "clean", "html_url": p.url(), "user": user(Author),
-		"labels": labels,
-		"head":   object{"ref": p.branch(), "sha": p.head, "repo": p.Repo.json()},
-		"base":   object{"ref": baseBranch, "repo": p.Repo.json()},
-	}
-}
-
 // call is an API request, with its repository and, if the path has a number, its pull request.
 type call struct {
 	repo   *Repo
@@ -56,13 +24,27 @@ type call struct {
 	body   []byte
 }
 
+// endpoint answers a call.
+type endpoint func(call) (response any, err error)
+
+func fixed(response any) endpoint { return func(call) (any, error) { return response, nil } }
+
 // reply adds the comment in the request's body.
 func (c call) reply() (any, error) {
-	var comment struct{ Body string }
-	if err := json.Unmarshal(c.body, &comment); err != nil {
+	text, err := c.repo.forge.dialect.parseComment(c.body)
+	if err != nil {
 		return nil, err
 	}
-	return c.pull.addComment(Bot, comment.Body).json(), nil
+	return object{"id": c.pull.addComment(Bot, text).ID}, nil
+}
+
+// files lists the pull request's changed files.
+func (c call) files(entry func(path string) object) []object {
+	files := []object{}
+	for _, path := range c.pull.changed {
+		files = append(files, entry(path))
+	}
+	return files
 }
 
 // merge merges the pull request and sends the event in the background.
@@ -75,44 +57,53 @@ func (c call) merge() error {
 	return err
 }
 
-func (f *Forge) githubRoutes(mux *http.ServeMux) {
-	const repo = "/api/v3/repos/{owner}/{repo}"
-	route := func(method, path string, serve func(call) (response any, err error)) {
-		mux.Handle(method+" "+repo+path, f.api(serve))
+// router returns a function that adds endpoints below a path.
+func (f *Forge) router(mux *http.ServeMux, prefix string) func(method, path string, serve endpoint) {
+	return func(method, path string, serve endpoint) { mux.Handle(method+" "+prefix+path, f.api(serve)) }
+}
+
+// gitRoutes serves clones at a path.
+func (f *Forge) gitRoutes(mux *http.ServeMux, path string) {
+	for method, service := range map[string]string{"GET": "/info/refs", "POST": "/git-upload-pack"} {
+		mux.HandleFunc(method+" "+path+service, func(w http.ResponseWriter, r *http.Request) {
+			f.mu.Lock()
+			repo := f.find(r)
+			f.mu.Unlock()
+			if repo == nil {
+				refuse(w, http.StatusNotFound)
+				return
+			}
+			git := cgi.Handler{
+				Path: f.git, Args: []string{"http-backend"},
+				Env: append([]string{"GIT_PROJECT_ROOT=" + repo.dir, "PATH_INFO=/.git" + service, "GIT_HTTP_EXPORT_ALL=1"}, gitEnv...),
+			}
+			git.ServeHTTP(w, r)
+		})
 	}
-	route("GET", "", func(c call) (any, error) { return c.repo.json(), nil })
-	mux.HandleFunc("POST "+repo+"/statuses/{commit}", f.serveStatus)
-	route("POST", "/issues/comments/{id}/reactions", func(call) (any, error) { return object{}, nil })
-	route("GET", "/pulls/{number}", func(c call) (any, error) { return c.pull.json(), nil })
-	route("GET", "/pulls/{number}/reviews", func(call) (any, error) { return []object{}, nil })
-	route("GET", "/pulls/{number}/files", func(c call) (any, error) {
-		files := []object{}
-		for _, path := range c.pull.changed {
-			files = append(files, object{"filename": path, "status": "modified"})
+}
+
+// find returns the repository that a request's path names, or nil.
+func (f *Forge) find(req *http.Request) *Repo {
+	value := req.PathValue
+	for _, r := range f.repos {
+		named := r.slug() == strings.TrimSuffix(value("repo"), ".git")
+		switch {
+		case named && (value("owner") == r.owner() || strings.EqualFold(value("key"), r.projectKey())),
+			value("project") == r.Name, value("project") == strconv.Itoa(r.id),
+			value("repo")+value("project") == "" && r.has(value("commit")):
+			return r
 		}
-		return files, nil
-	})
-	mux.HandleFunc("POST "+repo+"/issues/{number}/comments", f.serveComment)
-	route("PUT", "/pulls/{number}/merge", func(c call) (any, error) { return object{"merged": true}, c.merge() })
+	}
+	return nil
 }
 
 func (f *Forge) routes() http.Handler {
 	mux := http.NewServeMux()
-	if f.gitlab {
-		f.gitlabRoutes(mux)
-	} else {
-		f.githubRoutes(mux)
-	}
-	git := &cgi.Handler{
-		Path: f.git, Args: []string{"http-backend"},
-		Env: append([]string{"GIT_PROJECT_ROOT=" + f.gitRoot(), "GIT_HTTP_EXPORT_ALL=1"}, gitEnv...),
-	}
-	mux.Handle("GET /{owner}/{repo}/info/refs", git)
-	mux.Handle("POST /{owner}/{repo}/git-upload-pack", git)
-
+	f.dialect.addRoutes(mux)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, password, _ := r.BasicAuth()
-		if password != f.Token && r.Header.Get("Authorization") != "Bearer "+f.Token && r.Header.Get("Private-Token") != f.Token {
+		_, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+		if password != f.Token && token != f.Token && r.Header.Get("Private-Token") != f.Token {
 			w.Header().Set("WWW-Authenticate", `Basic realm="fake forge"`)
 			respond(w, http.StatusUnauthorized, object{"message": "Bad credentials"})
 			return
@@ -122,7 +113,7 @@ func (f *Forge) routes() http.Handler {
 }
 
 // api returns a handler that resolves the path and runs serve under the forge's mutex.
-func (f *Forge) api(serve func(call) (any, error)) http.HandlerFunc {
+func (f *Forge) api(serve endpoint) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
 		if err != nil {
@@ -131,10 +122,7 @@ func (f *Forge) api(serve func(call) (any, error)) http.HandlerFunc {
 		}
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		c := call{repo: f.repos[r.PathValue("owner")+"/"+r.PathValue("repo")], commit: r.PathValue("commit"), body: body}
-		if f.gitlab {
-			c.repo = f.project(r.PathValue("project"))
-		}
+		c := call{repo: f.find(r), commit: r.PathValue("commit"), body: body}
 		if number, _ := strconv.Atoi(r.PathValue("number")); c.repo != nil && number >= 1 && number <= len(c.repo.pulls) {
 			c.pull = c.repo.pulls[number-1]
 		}
@@ -156,6 +144,11 @@ func (f *Forge) api(serve func(call) (any, error)) http.HandlerFunc {
 		}
 		respond(w, http.StatusOK, response)
 	}
+}
+
+// static answers a request that names no repository.
+func static(body object) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { respond(w, http.StatusOK, body) }
 }
 
 func respond(w http.ResponseWriter, status int, body any) {

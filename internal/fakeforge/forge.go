@@ -1,4 +1,4 @@
-// Package fakeforge is a small GitHub or GitLab on loopback, for tests and demonstrations with the
+// Package fakeforge is a small forge of any [Kind] on loopback, for tests and demonstrations with the
 // stock Atlantis binary: git repositories and the REST API over https, pull requests, comments, merges
 // and signed webhooks. It needs git, and does not depend on package testing.
 //
@@ -32,14 +32,15 @@ const (
 	Author = "developer"    // opens pull requests and comments
 )
 
-// Forge is a running fake GitHub or GitLab. Its methods and those of its repositories and pull
+// Forge is a running fake forge. Its methods and those of its repositories and pull
 // requests are safe for concurrent use.
 type Forge struct {
 	Host   string // 127.0.0.1:PORT
 	Token  string // required by the API and by git
-	Secret string // signs webhooks; GitLab sends it as a token
+	Secret string // signs webhooks; GitLab and Azure DevOps send it as it is
 
-	gitlab  bool
+	dialect dialect
+	proxy   *http.Server // nil unless the forge has fixed host names
 	dir     string
 	git     string // path of the program
 	server  *http.Server
@@ -58,18 +59,17 @@ type Forge struct {
 }
 
 // Start starts a GitHub that keeps its repositories and its certificate in dir, an absolute path.
-func Start(dir string) (*Forge, error) { return start(dir, false) }
+func Start(dir string) (*Forge, error) { return StartKind(dir, GitHub) }
 
-// StartGitLab is like [Start], for a GitLab. Its pull requests are merge requests.
-func StartGitLab(dir string) (*Forge, error) { return start(dir, true) }
-
-func start(dir string, gitlab bool) (*Forge, error) {
+// StartKind is like [Start], for any kind of forge.
+func StartKind(dir string, kind Kind) (*Forge, error) {
 	git, err := exec.LookPath("git")
 	if err != nil {
 		return nil, fmt.Errorf("start the fake forge: %w", err)
 	}
-	f := &Forge{Token: rand.Text(), Secret: rand.Text(), gitlab: gitlab, dir: dir, git: git, repos: map[string]*Repo{}}
-	cert, err := writeCertificate(f.CAFile())
+	f := &Forge{Token: rand.Text(), Secret: rand.Text(), dir: dir, git: git, repos: map[string]*Repo{}}
+	f.dialect = newDialect(f, kind)
+	cert, err := writeCertificate(f.CAFile(), fixedHosts[kind])
 	if err != nil {
 		return nil, fmt.Errorf("create the fake forge's certificate: %w", err)
 	}
@@ -80,6 +80,11 @@ func start(dir string, gitlab bool) (*Forge, error) {
 	f.Host = listener.Addr().String()
 	f.server = &http.Server{Handler: f.routes(), ReadHeaderTimeout: time.Minute, ErrorLog: log.New(os.Stderr, "fake forge: ", 0)}
 	f.running.Go(func() { _ = f.server.Serve(listener) })
+	err = f.startProxy(fixedHosts[kind])
+	if err != nil {
+		f.Close()
+		return nil, fmt.Errorf("start the fake forge's proxy: %w", err)
+	}
 	return f, nil
 }
 
@@ -89,6 +94,9 @@ func (f *Forge) Close() {
 	f.closed = true
 	f.mu.Unlock()
 	_ = f.server.Close()
+	if f.proxy != nil {
+		_ = f.proxy.Close()
+	}
 	f.running.Wait()
 }
 
@@ -97,24 +105,19 @@ func (f *Forge) Close() {
 func (f *Forge) CAFile() string { return filepath.Join(f.dir, "ca", "forge.pem") }
 
 // AtlantisFlags returns the flags of "atlantis server" that connect it to this forge.
-func (f *Forge) AtlantisFlags() []string {
-	prefix := "--gh-"
-	if f.gitlab {
-		prefix = "--gitlab-"
-	}
-	return []string{
-		prefix + "hostname=" + f.Host, prefix + "user=" + Bot, prefix + "token=" + f.Token, prefix + "webhook-secret=" + f.Secret,
-		"--repo-allowlist=127.0.0.1/*",
-	}
-}
+func (f *Forge) AtlantisFlags() []string { return f.dialect.flags() }
 
-// AtlantisEnv returns the environment variables that make Atlantis and its git trust this forge.
+// AtlantisEnv returns the environment variables that make Atlantis and its git reach and trust this forge.
 func (f *Forge) AtlantisEnv() []string {
-	return []string{"SSL_CERT_DIR=" + filepath.Dir(f.CAFile()), "GIT_SSL_CAINFO=" + f.CAFile()}
+	env := []string{"SSL_CERT_DIR=" + filepath.Dir(f.CAFile()), "GIT_SSL_CAINFO=" + f.CAFile()}
+	if f.proxy != nil {
+		env = append(env, "HTTPS_PROXY=http://"+f.proxy.Addr, "https_proxy=http://"+f.proxy.Addr, "NO_PROXY=", "no_proxy=")
+	}
+	return env
 }
 
-// writeCertificate creates a self-signed certificate for 127.0.0.1 and writes its public part to path.
-func writeCertificate(path string) (tls.Certificate, error) {
+// writeCertificate creates a self-signed certificate for 127.0.0.1 and hosts, and writes its public part to path.
+func writeCertificate(path string, hosts []string) (tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return tls.Certificate{}, err
@@ -124,6 +127,7 @@ func writeCertificate(path string) (tls.Certificate, error) {
 		NotBefore:   time.Now().Add(-time.Hour),
 		NotAfter:    time.Now().Add(7 * 24 * time.Hour),
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		DNSNames:    hosts,
 		KeyUsage:    x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 		IsCA:        true, BasicConstraintsValid: true,
 	}

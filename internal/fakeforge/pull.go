@@ -10,10 +10,12 @@ type Pull struct {
 	Repo   *Repo
 	Number int
 
-	head, previous string   // commits
+	head           string
+	commits        []string // every head so far
 	changed        []string // paths
 	comments       []Comment
 	labels         []string
+	reviews        []object
 	closed, merged bool
 
 	failNextRead bool
@@ -37,7 +39,7 @@ func (r *Repo) Open(files Files) (*Pull, Event, error) {
 		return nil, Event{}, err
 	}
 	r.pulls = append(r.pulls, p)
-	return p, p.event("opened"), nil
+	return p, p.event(opened), nil
 }
 
 // Push adds a commit to the pull request.
@@ -46,7 +48,7 @@ func (p *Pull) Push(files Files) (Event, error) {
 	if err := p.push(p.head, files); err != nil {
 		return Event{}, err
 	}
-	return p.event("synchronize"), nil
+	return p.event(pushed), nil
 }
 
 func (p *Pull) push(parent string, files Files) error {
@@ -57,7 +59,7 @@ func (p *Pull) push(parent string, files Files) error {
 	if err != nil {
 		return err
 	}
-	p.previous, p.head = p.head, head
+	p.head, p.commits = head, append(p.commits, head)
 	for path := range files {
 		p.changed = append(p.changed, path)
 	}
@@ -70,17 +72,13 @@ func (p *Pull) push(parent string, files Files) error {
 // Comment adds a comment by [Author].
 func (p *Pull) Comment(body string) Event {
 	defer p.lock()()
-	comment := p.addComment(Author, body)
-	if p.Repo.forge.gitlab {
-		return p.noteEvent(comment)
-	}
-	return newEvent("issue_comment", object{
-		"action":     "created",
-		"issue":      object{"number": p.Number, "pull_request": object{"html_url": p.url()}},
-		"comment":    comment.json(),
-		"repository": p.Repo.json(),
-		"sender":     user(Author),
-	})
+	return p.Repo.forge.dialect.commentEvent(p, p.addComment(Author, body))
+}
+
+// Retitle returns the event of an edit of the title.
+func (p *Pull) Retitle() Event {
+	defer p.lock()()
+	return p.event(retitled)
 }
 
 func (p *Pull) addComment(author, body string) Comment {
@@ -94,20 +92,26 @@ func (p *Pull) addComment(author, body string) Comment {
 func (p *Pull) Close() Event {
 	defer p.lock()()
 	p.closed = true
-	return p.event("closed")
+	return p.event(closed)
 }
 
 // Reopen reopens a pull request that was closed without merging.
 func (p *Pull) Reopen() Event {
 	defer p.lock()()
 	p.closed = false
-	return p.event("reopened")
+	return p.event(reopened)
 }
 
 // Label adds a label, without an event. Only the GitHub fake shows it.
 func (p *Pull) Label(name string) {
 	defer p.lock()()
 	p.labels = append(p.labels, name)
+}
+
+// Approve adds an approving review, without an event. Only GitHub and Gitea show it.
+func (p *Pull) Approve() {
+	defer p.lock()()
+	p.reviews = append(p.reviews, object{"state": "APPROVED", "user": user("reviewer"), "submitted_at": "2026-01-01T00:00:00Z"})
 }
 
 // Merge merges the pull request into the base branch. Its side wins a conflict.
@@ -127,7 +131,7 @@ func (p *Pull) merge() (Event, error) {
 		return Event{}, err
 	}
 	p.closed, p.merged = true, true
-	return p.event("closed"), nil
+	return p.event(merged), nil
 }
 
 // Merged reports whether the pull request was merged.
@@ -147,20 +151,17 @@ func (p *Pull) lock() (unlock func()) {
 	return p.Repo.forge.mu.Unlock
 }
 
-func (p *Pull) branch() string { return fmt.Sprintf("change-%d", p.Number) }
+func (p *Pull) branch() string { return fmt.Sprint(branchPrefix, p.Number) }
 
-func (p *Pull) url() string {
-	if p.Repo.forge.gitlab {
-		return fmt.Sprintf("https://%s/%s/-/merge_requests/%d", p.Repo.forge.Host, p.Repo.Name, p.Number)
+// state selects among a forge's words for the states.
+func (p *Pull) state(ifOpen, ifClosed, ifMerged string) string {
+	switch {
+	case p.merged:
+		return ifMerged
+	case p.closed:
+		return ifClosed
 	}
-	return fmt.Sprintf("https://%s/%s/pull/%d", p.Repo.forge.Host, p.Repo.Name, p.Number)
+	return ifOpen
 }
 
-func (p *Pull) event(action string) Event {
-	if p.Repo.forge.gitlab {
-		return p.mergeRequestEvent(action)
-	}
-	return newEvent("pull_request", object{
-		"action": action, "number": p.Number, "pull_request": p.json(), "repository": p.Repo.json(), "sender": user(Author),
-	})
-}
+func (p *Pull) event(a action) Event { return p.Repo.forge.dialect.pullEvent(p, a) }

@@ -6,13 +6,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
 
 const (
-	baseBranch = "main"
-	gitTimeout = time.Minute
+	baseBranch   = "main"
+	branchPrefix = "change-" // before a pull request's number
+	gitTimeout   = time.Minute
 )
 
 // Files maps paths in a repository to their contents.
@@ -37,7 +39,7 @@ func (f *Forge) CreateRepo(name string, files Files) (*Repo, error) {
 	if strings.Count(name, "/") != 1 || !filepath.IsLocal(name) || f.repos[name] != nil {
 		return nil, fmt.Errorf("create repository %q: the name must be an unused OWNER/REPO", name)
 	}
-	r := &Repo{Name: name, forge: f, id: len(f.repos) + 1, dir: filepath.Join(f.gitRoot(), name+".git")}
+	r := &Repo{Name: name, forge: f, id: len(f.repos) + 1, dir: filepath.Join(f.dir, "repos", name+".git")}
 	if err := os.MkdirAll(r.dir, 0o755); err != nil {
 		return nil, err
 	}
@@ -51,7 +53,13 @@ func (f *Forge) CreateRepo(name string, files Files) (*Repo, error) {
 	return r, nil
 }
 
-func (f *Forge) gitRoot() string { return filepath.Join(f.dir, "repos") }
+func (r *Repo) owner() string { return filepath.Dir(r.Name) }
+func (r *Repo) slug() string  { return filepath.Base(r.Name) }
+
+// has reports whether a commit belongs to one of the pull requests.
+func (r *Repo) has(commit string) bool {
+	return slices.ContainsFunc(r.pulls, func(p *Pull) bool { return slices.Contains(p.commits, commit) })
+}
 
 // commit commits files to the branch that is checked out, and returns the commit's hash.
 func (r *Repo) commit(files Files) (string, error) {

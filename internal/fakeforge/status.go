@@ -1,17 +1,24 @@
 package fakeforge
 
 import (
-	"encoding/json"
+	"cmp"
+	"maps"
 	"net/http"
+	"slices"
+	"strings"
 	"time"
 )
 
-// CommitStatus is a check on a commit, such as atlantis/apply.
+// CommitStatus is a check on a commit, such as atlantis/apply. Its state is in GitHub's words on every forge.
 type CommitStatus struct {
 	Context, State, Description string
 	Time                        time.Time // when the forge accepted it
 
-	commit string
+	commit string // Bitbucket Cloud abbreviates it
+}
+
+var githubStates = map[string]string{
+	"running": "pending", "INPROGRESS": "pending", "succeeded": "success", "SUCCESSFUL": "success", "failed": "failure", "FAILED": "failure",
 }
 
 // DelayStatuses makes the forge take that long to accept each commit status.
@@ -24,10 +31,11 @@ func (f *Forge) serveStatus(w http.ResponseWriter, r *http.Request) {
 
 // setStatus adds the commit status in the request's body.
 func (c call) setStatus() error {
-	status := CommitStatus{Time: time.Now(), commit: c.commit}
-	if err := json.Unmarshal(c.body, &status); err != nil {
+	status, err := c.repo.forge.dialect.parseStatus(c)
+	if err != nil {
 		return err
 	}
+	status.State, status.Time = cmp.Or(githubStates[status.State], status.State), time.Now()
 	c.repo.statuses = append(c.repo.statuses, status)
 	return nil
 }
@@ -36,11 +44,23 @@ func (c call) setStatus() error {
 func (p *Pull) Statuses(context string) (history []CommitStatus) {
 	defer p.lock()()
 	for _, status := range p.Repo.statuses {
-		if status.commit == p.head && status.Context == context {
+		if strings.HasPrefix(p.head, status.commit) && status.Context == context {
 			history = append(history, status)
 		}
 	}
 	return history
+}
+
+// Checks returns the head commit's last status of each context, sorted by context.
+func (p *Pull) Checks() []CommitStatus {
+	defer p.lock()()
+	last := map[string]CommitStatus{}
+	for _, status := range p.Repo.statuses {
+		if strings.HasPrefix(p.head, status.commit) {
+			last[status.Context] = status
+		}
+	}
+	return slices.SortedFunc(maps.Values(last), func(a, b CommitStatus) int { return cmp.Compare(a.Context, b.Context) })
 }
 
 // Status returns the last of [Pull.Statuses], or the zero value.

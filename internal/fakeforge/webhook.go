@@ -23,8 +23,8 @@ var webhookClient = &http.Client{Timeout: sendTimeout, Transport: &http.Transpor
 
 // Event is a webhook that has not necessarily been sent. Sending it again is GitHub's "Redeliver".
 type Event struct {
-	Type string // X-GitHub-Event or X-Gitlab-Event
-	ID   string // X-GitHub-Delivery or GitLab's Idempotency-Key
+	Type string // X-GitHub-Event or its equivalent
+	ID   string // X-GitHub-Delivery or its equivalent
 	Body []byte
 }
 
@@ -76,23 +76,19 @@ func (f *Forge) Deliveries() []Delivery {
 	return slices.Clone(f.deliveries)
 }
 
+func (f *Forge) signature(event Event) string {
+	mac := hmac.New(sha256.New, []byte(f.Secret))
+	mac.Write(event.Body)
+	return hex.EncodeToString(mac.Sum(nil))
+}
+
 func (f *Forge) post(ctx context.Context, url string, event Event) (status int, response string, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(event.Body))
 	if err != nil {
 		return 0, "", err
 	}
 	req.Header.Set("Content-Type", "application/json")
-	if f.gitlab {
-		req.Header.Set("X-Gitlab-Event", event.Type)
-		req.Header.Set("Idempotency-Key", event.ID)
-		req.Header.Set("X-Gitlab-Token", f.Secret)
-	} else {
-		mac := hmac.New(sha256.New, []byte(f.Secret))
-		mac.Write(event.Body)
-		req.Header.Set("X-GitHub-Event", event.Type)
-		req.Header.Set("X-GitHub-Delivery", event.ID)
-		req.Header.Set("X-Hub-Signature-256", "sha256="+hex.EncodeToString(mac.Sum(nil)))
-	}
+	f.dialect.sign(req, event)
 	resp, err := webhookClient.Do(req)
 	if err != nil {
 		return 0, "", err
