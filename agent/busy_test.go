@@ -3,6 +3,7 @@ package agent_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/lockcluster/lockcluster/agent"
 	"github.com/lockcluster/lockcluster/internal/atlantistest"
@@ -45,8 +46,9 @@ func (f *fleet) occupy(r *replica) {
 		return found
 	}
 	run("plan")
-	if awaitRest().Owner != r.Name {
-		f.run("pulls", "move", fmt.Sprintf("%s#%d", busyRepo, pull.Number), "--to="+r.Name, "--timeout="+patience.String())
+	found := awaitRest()
+	if found.Owner != r.Name {
+		f.run("pulls", "move", fmt.Sprintf("%s#%d", found.Repo, pull.Number), "--to="+r.Name, "--timeout="+patience.String())
 		awaitRest()
 	}
 	r.apply = f.Hold(atlantistest.Step(fmt.Sprint("busy", pull.Number)), "default")
@@ -66,7 +68,7 @@ func (r *replica) endApply() {
 	}
 }
 
-// inRepo removes the pull requests of other repositories.
+// inRepo removes the pull requests of other repositories. It ignores the organization of Azure DevOps.
 func inRepo(repo string, pulls []agent.Pull) []agent.Pull {
-	return slices.DeleteFunc(pulls, func(p agent.Pull) bool { return p.Repo != repo })
+	return slices.DeleteFunc(pulls, func(p agent.Pull) bool { return !strings.HasSuffix("/"+p.Repo, "/"+repo) })
 }
