@@ -74,7 +74,7 @@ func (h *Handler) cluster(w http.ResponseWriter, r *http.Request) {
 	remote, _ := netip.ParseAddrPort(r.RemoteAddr)
 	forwarded := slices.ContainsFunc(forwardedHeaders, func(name string) bool { return r.Header.Get(name) != "" })
 	if h.ClusterTLS == nil && (forwarded || !remote.Addr().Unmap().IsLoopback()) {
-		http.Error(w, "The lock cluster has no authentication, so this route serves only local clients: give the nodes a cluster key.", http.StatusForbidden)
+		fail(w, r, "The lock cluster has no authentication, so this route serves only local clients: give the nodes a cluster key.", http.StatusForbidden)
 		return
 	}
 	if !strings.HasPrefix(path.Clean(r.URL.Path)+"/", clusterAPI) {
@@ -83,7 +83,7 @@ func (h *Handler) cluster(w http.ResponseWriter, r *http.Request) {
 	}
 	targets := h.nodes.find(r.Context())
 	if len(targets) == 0 {
-		http.Error(w, "No node of the lock cluster is reachable over HTTP.", http.StatusServiceUnavailable)
+		fail(w, r, "No node of the lock cluster is reachable over HTTP.", http.StatusServiceUnavailable)
 		return
 	}
 	if r.Method != http.MethodGet {

@@ -13,15 +13,8 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 )
 
-const (
-	// payloadMax is GitHub's limit.
-	payloadMax = 25 << 20
-	// Only largeBodiesMax bodies above smallBodyMax are in memory at a time.
-	smallBodyMax   = 256 << 10
-	largeBodiesMax = 2
-	// eventTimeout stays below the 10 s that GitHub waits.
-	eventTimeout = 8 * time.Second
-)
+// eventTimeout stays below the 10 s that GitHub waits.
+const eventTimeout = 8 * time.Second
 
 // event stores a webhook before it acknowledges it, and returns the result for the metric.
 func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) {
@@ -30,15 +23,16 @@ func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) 
 		http.Error(w, err.Error(), status)
 		return result
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), eventTimeout)
-	defer cancel()
-	body, release, err := h.readBody(ctx, w, r)
+	body, release, err := h.bodies.read(w, r)
 	defer release()
-	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		return reject("invalid", http.StatusRequestEntityTooLarge, fmt.Errorf("the payload exceeds %d MiB", payloadMax>>20))
+	if errors.Is(err, errTooLarge) {
+		return reject("invalid", http.StatusRequestEntityTooLarge, err)
 	} else if err != nil {
 		return reject("unavailable", http.StatusServiceUnavailable, fmt.Errorf("read the payload: %w", err))
 	}
+	// Atlantis runs a complete webhook even if the forge does not wait for the response.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), eventTimeout)
+	defer cancel()
 	settings := h.Manager.Settings
 	webhook, err := settings.Forges.Verify(r.Header, body)
 	if err != nil {
@@ -78,29 +72,6 @@ func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) 
 	}
 	_, _ = io.WriteString(w, "Processing...\n")
 	return "stored"
-}
-
-// readBody reads a payload within the memory limit. The caller calls release when it no longer needs it.
-func (h *Handler) readBody(ctx context.Context, w http.ResponseWriter, r *http.Request) (body []byte, release func(), err error) {
-	deadline, _ := ctx.Deadline()
-	controller := http.NewResponseController(w)
-	_ = controller.SetReadDeadline(deadline)
-	var buffer bytes.Buffer
-	release = func() {}
-	limited := http.MaxBytesReader(w, r.Body, payloadMax)
-	if _, err = buffer.ReadFrom(io.LimitReader(limited, smallBodyMax)); err == nil && buffer.Len() == smallBodyMax {
-		select {
-		case h.large <- struct{}{}:
-			release = func() { <-h.large }
-			_, err = buffer.ReadFrom(limited)
-		case <-ctx.Done():
-			err = errors.New("too many large payloads are in progress")
-		}
-	}
-	if err == nil {
-		_ = controller.SetReadDeadline(time.Time{})
-	}
-	return buffer.Bytes(), release, err
 }
 
 func withBody(r *http.Request, body []byte) *http.Request {

@@ -38,11 +38,11 @@ func (h *Handler) deleteLock(w http.ResponseWriter, r *http.Request) {
 	}
 	lock, err := h.lock(r.Context(), text)
 	if err != nil || lock == nil {
-		status, text := http.StatusNotFound, "No lock found"
+		status, text := http.StatusNotFound, "No lock found at id '"+text+"'"
 		if err != nil {
 			status, text = http.StatusServiceUnavailable, "The lock was not deleted: "+err.Error()
 		}
-		http.Error(w, text, status)
+		fail(w, r, text, status)
 		return
 	}
 	local.ModifyResponse = func(resp *http.Response) error { // Atlantis reports success whatever became of its DEL
@@ -73,17 +73,16 @@ func (h *Handler) lock(ctx context.Context, text string) (*lockcluster.Lock, err
 // api sends /api/plan and /api/apply for a pull request to its owner.
 func (h *Handler) api(w http.ResponseWriter, r *http.Request) {
 	local := h.proxy(h.local)
-	if secret := h.Manager.Settings.APISecret; secret == "" || !equal(r.Header.Get("X-Atlantis-Token"), secret) {
+	if !h.hasAPISecret(r) {
 		local.ServeHTTP(w, r) // Atlantis rejects it
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), eventTimeout)
-	defer cancel()
-	body, release, err := h.readBody(ctx, w, r)
+	body, release, err := h.bodies.read(w, r)
 	release()
 	var request apiRequest
-	if err != nil || json.Unmarshal(body, &request) != nil {
-		http.Error(w, "failed to parse request", http.StatusBadRequest)
+	err = cmp.Or(err, json.Unmarshal(body, &request))
+	if err != nil {
+		fail(w, r, "failed to parse request: "+err.Error(), http.StatusBadRequest)
 		return
 	}
 	applies := r.URL.Path == "/api/apply"
@@ -91,14 +90,7 @@ func (h *Handler) api(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if r = withBody(r, body); request.PR <= 0 {
-		answered := false
-		local.ModifyResponse = func(*http.Response) error {
-			answered = true
-			return nil
-		}
-		if err := h.Manager.Call(applies, func() bool { serveToEnd(local, w, r); return answered }); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		}
+		h.withoutPull(w, r, applies)
 		return
 	}
 	id := ledger.PullID{Host: h.hostOf(request.Type), Repo: request.Repository, Number: request.PR}
@@ -107,6 +99,23 @@ func (h *Handler) api(w http.ResponseWriter, r *http.Request) {
 			local.ServeHTTP(w, r)
 		}
 	}))
+}
+
+func (h *Handler) hasAPISecret(r *http.Request) bool {
+	secret := h.Manager.Settings.APISecret
+	return secret != "" && equal(r.Header.Get("X-Atlantis-Token"), secret)
+}
+
+// withoutPull passes an API call that has no pull request to the local Atlantis. A stop waits for it.
+func (h *Handler) withoutPull(w http.ResponseWriter, r *http.Request, applies bool) {
+	local, answered := h.proxy(h.local), false
+	local.ModifyResponse = func(*http.Response) error {
+		answered = true
+		return nil
+	}
+	if err := h.Manager.Call(applies, func() bool { serveToEnd(local, w, r); return answered }); err != nil {
+		fail(w, r, err.Error(), http.StatusServiceUnavailable)
+	}
 }
 
 // apiRequest is the body of /api/plan and /api/apply.
@@ -141,9 +150,9 @@ func (h *Handler) refuseFrozen(w http.ResponseWriter, r *http.Request, request *
 	why, err := h.Manager.Frozen(ctx, request.Repository, request.workspaces())
 	switch {
 	case err != nil:
-		http.Error(w, "apply was not run: cannot check for a freeze: "+err.Error(), http.StatusServiceUnavailable)
+		fail(w, r, "apply was not run: cannot check for a freeze: "+err.Error(), http.StatusServiceUnavailable)
 	case why != "":
-		http.Error(w, owner.RefusedError(why).Error(), http.StatusConflict)
+		fail(w, r, owner.RefusedError(why).Error(), http.StatusConflict)
 	default:
 		return false
 	}
@@ -180,7 +189,7 @@ func (h *Handler) atOwner(w http.ResponseWriter, r *http.Request, id ledger.Pull
 		id.Host = h.hostOf("")
 	}
 	if err := id.Validate(); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
+		fail(w, r, err.Error(), http.StatusBadRequest)
 		return
 	}
 	replica, err := h.Manager.Locate(r.Context(), id)
@@ -194,9 +203,9 @@ func (h *Handler) atOwner(w http.ResponseWriter, r *http.Request, id ledger.Pull
 		h.proxy(h.peerTarget(replica)).ServeHTTP(w, r)
 	}
 	if _, refused := errors.AsType[owner.RefusedError](err); refused || errors.Is(err, owner.ErrBusy) {
-		http.Error(w, err.Error(), http.StatusConflict)
+		fail(w, r, err.Error(), http.StatusConflict)
 	} else if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		fail(w, r, err.Error(), http.StatusServiceUnavailable)
 	}
 }
 

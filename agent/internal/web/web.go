@@ -35,14 +35,14 @@ type Handler struct {
 	log      *slog.Logger
 	local    target
 	nodes    nodes
-	large    chan struct{} // one token for each large webhook in memory
+	bodies   bodies
 	webhooks *prometheus.CounterVec
 }
 
 // New returns the handler and registers its metrics.
 func New(cfg Config) *Handler {
 	h := &Handler{
-		Config: cfg, log: cfg.Manager.Log, large: make(chan struct{}, largeBodiesMax),
+		Config: cfg, log: cfg.Manager.Log,
 		local: target{&url.URL{Scheme: "http", Host: cfg.Atlantis.Addr}, cfg.Atlantis.Transport},
 		nodes: newNodes(cfg.Manager.Store.Client, cfg.ClusterTLS),
 		webhooks: promauto.With(cfg.Registry).NewCounterVec(prometheus.CounterOpts{
@@ -69,6 +69,10 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.deleteLock(w, r)
 	case (path == "/api/plan" || path == "/api/apply") && r.Method == http.MethodPost:
 		h.api(w, r)
+	case strings.HasPrefix(path, driftAPI):
+		h.drift(w, r)
+	case path == "/status" && r.Method == http.MethodGet && h.Manager.Stopping():
+		h.stoppingStatus(w, r)
 	case path == "/lock":
 		defer h.Manager.Viewing()()
 		h.proxy(h.local).ServeHTTP(w, r)
@@ -133,7 +137,7 @@ func (h *Handler) proxy(to http.RoundTripper) *httputil.ReverseProxy {
 			if r.Context().Err() == nil {
 				h.log.Warn("could not pass on a request", "error", err)
 			}
-			http.Error(w, "The request was not answered, and its outcome is unknown. The agent's log has the reason.", http.StatusBadGateway)
+			fail(w, r, "The request was not answered, and its outcome is unknown. The agent's log has the reason.", http.StatusBadGateway)
 		},
 	}
 }
