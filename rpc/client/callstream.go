@@ -45,6 +45,7 @@ var sessionCodec = wire.FrameCodec{CodecV2: encoding.GetCodecV2(grpcproto.Name)}
 type callStream struct {
 	endpoint *endpoint
 	opened   time.Time
+	token    string // authenticates all its calls
 	cancel   context.CancelFunc
 	wake     chan struct{} // holds one value when there is something to send
 	heard    atomic.Bool   // something came from the node
@@ -72,18 +73,21 @@ type sessionCall struct {
 	err      error
 }
 
-// sessionOn returns the session with the node, a new one over cc if there is none.
+// sessionOn returns the session with the node, a new one over cc if there is none for the current token.
 func (e *endpoint) sessionOn(cc *grpc.ClientConn) *callStream {
-	if s := e.session.Load(); s != nil {
+	if s := e.session.Load(); s != nil && s.token == e.pool.token() {
 		return s
 	}
 	e.pool.mu.Lock()
 	defer e.pool.mu.Unlock()
-	if s := e.session.Load(); s != nil {
+	current := e.pool.token()
+	if s := e.session.Load(); s != nil && s.token == current {
 		return s
+	} else if s != nil {
+		time.AfterFunc(e.pool.cfg.Timeout, s.cancel) // calls that are still open then are retried
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &callStream{endpoint: e, opened: time.Now(), cancel: cancel, wake: make(chan struct{}, 1), calls: map[uint64]*sessionCall{}}
+	s := &callStream{endpoint: e, opened: time.Now(), token: current, cancel: cancel, wake: make(chan struct{}, 1), calls: map[uint64]*sessionCall{}}
 	e.session.Store(s)
 	go s.run(ctx, cc)
 	return s

@@ -38,6 +38,10 @@ type Config struct {
 	// Token is that of the user who sends the requests; empty: the certificate of TLS says who it is, if
 	// anything has to.
 	Token string
+	// CurrentTLS and CurrentToken, if set, replace TLS for each new connection and Token for each call, so that
+	// both can be rotated. TLS must be set too. They are called concurrently, and CurrentToken must not block.
+	CurrentTLS   func() *tls.Config
+	CurrentToken func() string
 	// WithValues asks for stored values in results and listings. They come
 	// without the user-info of URLs and the pull request's text.
 	WithValues bool
@@ -63,7 +67,7 @@ func New(cfg Config) (*Client, error) {
 	if len(cfg.Endpoints) == 0 {
 		return nil, fmt.Errorf("%w: no endpoints: name at least one node's gRPC address (host:port)", lockcluster.ErrInvalid)
 	}
-	if cfg.Token != "" && cfg.TLS == nil {
+	if (cfg.Token != "" || cfg.CurrentToken != nil) && cfg.TLS == nil {
 		return nil, fmt.Errorf("%w: a token is only sent over TLS: set TLS, too", lockcluster.ErrInvalid)
 	}
 	cfg.Timeout = cmp.Or(cfg.Timeout, 10*time.Second)

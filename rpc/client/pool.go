@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -79,21 +80,35 @@ func (p *pool) add(addr string) *endpoint {
 	e := &endpoint{addr: addr, limit: p.cfg.Connections, pool: p}
 	e.conns.Store(&[]*grpc.ClientConn{})
 	e.dial = append(wire.DialOptions(), grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-		return wire.Dial(ctx, addr, p.cfg.TLS, func(err error) { e.dialErr.Store(&err) })
+		return wire.Dial(ctx, addr, p.tls(), func(err error) { e.dialErr.Store(&err) })
 	}))
-	if p.cfg.Token != "" {
-		e.dial = append(e.dial, grpc.WithPerRPCCredentials(token(userfile.TrimSecret(p.cfg.Token))))
+	if p.cfg.Token != "" || p.cfg.CurrentToken != nil {
+		e.dial = append(e.dial, grpc.WithPerRPCCredentials(token(p.token)))
 	}
 	p.byAddr[addr] = e
 	return e
 }
 
+func (p *pool) tls() *tls.Config {
+	if p.cfg.CurrentTLS != nil {
+		return p.cfg.CurrentTLS()
+	}
+	return p.cfg.TLS
+}
+
+func (p *pool) token() string {
+	if p.cfg.CurrentToken != nil {
+		return p.cfg.CurrentToken()
+	}
+	return p.cfg.Token
+}
+
 // token has each call carry the token of a user.
-type token string
+type token func() string
 
 // GetRequestMetadata implements [credentials.PerRPCCredentials].
 func (t token) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	return map[string]string{"authorization": "Bearer " + string(t)}, nil
+	return map[string]string{"authorization": "Bearer " + userfile.TrimSecret(t())}, nil
 }
 
 // RequireTransportSecurity implements [credentials.PerRPCCredentials]. [New] has looked: grpc does not
