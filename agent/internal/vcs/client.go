@@ -89,6 +89,7 @@ func New(cfg Config, registry prometheus.Registerer) *Client {
 		}
 		base, host := a.locate()
 		e := &endpoint{Account: a, base: base, transport: transport, requests: requests, slots: make(chan struct{}, maxConcurrent)}
+		e.token, e.appKey = secret(a.Token, a.TokenFile, parseToken), secret(a.App.Key, a.App.KeyFile, parseAppKey)
 		c.remotes = append(c.remotes, remote{newAPI(e), a.Forge, host})
 	}
 	return c

@@ -318,8 +318,9 @@ func TestTokenFileIsReadForEachRequest(t *testing.T) {
 		_, token, _ := req.BasicAuth()
 		got.Store(token)
 	}, func(c *Config) { c.Accounts[0].TokenFile = file })
-	for _, token := range []string{"old", "new"} {
-		ok(t, os.WriteFile(file, []byte(token+"\n"), 0o600))
+	for _, step := range [][2]string{{"old", "old"}, {"", "old"}, {"new", "new"}} {
+		content, token := step[0], step[1]
+		ok(t, os.WriteFile(file, []byte(content+"\n"), 0o600))
 		ok(t, r.Comment(t.Context(), pull, "text"))
 		if got.Load() != token {
 			t.Errorf("sent %q, want %q", got.Load(), token)

@@ -1,12 +1,13 @@
 package vcs
 
 import (
+	"cmp"
 	"context"
+	"crypto/rsa"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"github.com/lockcluster/lockcluster/agent/internal/forge"
+	"github.com/lockcluster/lockcluster/internal/reload"
 )
 
 const githubJSON = "application/vnd.github.v3+json"
@@ -24,7 +26,7 @@ func (e *endpoint) credentials(ctx context.Context) (http.Header, error) {
 		token, err := e.installationToken(ctx)
 		return githubHeader("token " + token), err
 	}
-	token, err := secret(e.Token, e.TokenFile)
+	token, err := e.token()
 	if err != nil {
 		return nil, fmt.Errorf("read --gh-token-file: %w", err)
 	}
@@ -52,13 +54,31 @@ func basic(user, password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(strings.TrimSpace(user)+":"+password))
 }
 
-// secret returns value, or the current content of file if one is set.
-func secret(value, file string) (string, error) {
+// secret returns a function that parses value, or the last usable content of file if one is set.
+func secret[T any](value, file string, parse func(string) (T, error)) func() (T, error) {
 	if file == "" {
-		return strings.TrimSpace(value), nil
+		return func() (T, error) { return parse(value) }
 	}
-	content, err := os.ReadFile(file)
-	return strings.TrimSpace(string(content)), errors.Unwrap(err) // without the path, which may be a misplaced secret
+	files := &reload.Files[T]{Paths: []string{file}, Parse: func(texts [][]byte) (T, error) { return parse(string(texts[0])) }}
+	return func() (T, error) {
+		parsed, err := files.Get()
+		return parsed, cmp.Or(errors.Unwrap(err), err) // without the path, which may be a misplaced secret
+	}
+}
+
+func parseToken(text string) (string, error) {
+	if token := strings.TrimSpace(text); token != "" {
+		return token, nil
+	}
+	return "", errors.New("it is empty")
+}
+
+func parseAppKey(text string) (*rsa.PrivateKey, error) {
+	key, err := jwt.ParseRSAPrivateKeyFromPEM([]byte(strings.TrimSpace(text)))
+	if err != nil {
+		return nil, errors.New("it is not an RSA private key in PEM format")
+	}
+	return key, nil
 }
 
 type appToken struct {
@@ -78,7 +98,7 @@ func (e *endpoint) installationToken(ctx context.Context) (string, error) {
 		}
 		next.installation = cached.installation
 	}
-	signed, err := e.App.sign(time.Now())
+	signed, err := e.sign(time.Now())
 	if err != nil {
 		return "", err
 	}
@@ -104,17 +124,13 @@ func (e *endpoint) installationToken(ctx context.Context) (string, error) {
 }
 
 // sign returns the App's JWT, backdated to allow for clock skew.
-func (a App) sign(now time.Time) (string, error) {
-	pem, err := secret(a.Key, a.KeyFile)
+func (e *endpoint) sign(now time.Time) (string, error) {
+	key, err := e.appKey()
 	if err != nil {
-		return "", fmt.Errorf("read --gh-app-key-file: %w", err)
-	}
-	key, err := jwt.ParseRSAPrivateKeyFromPEM([]byte(pem))
-	if err != nil {
-		return "", errors.New("the GitHub App's key is not an RSA private key in PEM format")
+		return "", fmt.Errorf("read the GitHub App's key: %w", err)
 	}
 	return jwt.NewWithClaims(jwt.SigningMethodRS256, jwt.RegisteredClaims{
-		Issuer:    strconv.FormatInt(a.ID, 10),
+		Issuer:    strconv.FormatInt(e.App.ID, 10),
 		IssuedAt:  jwt.NewNumericDate(now.Add(-30 * time.Second)),
 		ExpiresAt: jwt.NewNumericDate(now.Add(90 * time.Second)),
 	}).SignedString(key)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rsa"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
@@ -38,6 +39,8 @@ type endpoint struct {
 	transport http.RoundTripper // not an http.Client, which follows redirects and puts URLs into errors
 	requests  *prometheus.CounterVec
 	slots     chan struct{}
+	token     func() (string, error)
+	appKey    func() (*rsa.PrivateKey, error)
 	appToken  atomic.Pointer[appToken]
 
 	mu          sync.Mutex
