@@ -78,16 +78,21 @@ func (c *Carrier) Copy(ctx context.Context, digest string, to ledger.Replica) er
 func (c *Carrier) Restore(ctx context.Context, id ledger.PullID, digest string) error {
 	return limited(ctx, c.restoring, func() error {
 		err := c.store.Restore(ctx, digest, id.Repo, id.Number)
-		for _, from := range c.mirror.Replicas() {
+		for _, from := range c.others() {
 			if err == nil || errors.Is(err, archive.ErrOtherPath) || errors.Is(err, archive.ErrIncomplete) {
 				break
 			}
-			if from.Boot != c.self.Boot && from.Paths == c.self.Paths && c.fetch(ctx, from, digest) == nil {
+			if c.fetch(ctx, from, digest) == nil {
 				err = c.store.Restore(ctx, digest, id.Repo, id.Number)
 			}
 		}
 		return err
 	})
+}
+
+// others returns the replicas that can have this one's archives.
+func (c *Carrier) others() []ledger.Replica {
+	return slices.DeleteFunc(c.mirror.Replicas(), func(r ledger.Replica) bool { return r.Boot == c.self.Boot || r.Paths != c.self.Paths })
 }
 
 // Keep deletes all archives but these and the most recent.
@@ -98,6 +103,9 @@ func (c *Carrier) Used() int64 { return c.store.Used() }
 
 // fetch stores the blobs of an archive that are missing here.
 func (c *Carrier) fetch(ctx context.Context, from ledger.Replica, digest string) error {
+	if c.store.Complete(digest) {
+		return nil
+	}
 	var blobs []string
 	err := c.call(ctx, from, http.MethodGet, "blobs", url.Values{"digest": {digest}}, func(body io.Reader) error {
 		return json.NewDecoder(io.LimitReader(body, listSizeMax)).Decode(&blobs)

@@ -98,6 +98,8 @@ func (p *pull) perform(ctx context.Context, effect rules.Effect) (_ rules.Event,
 		err = p.m.Disk.Remove(p.id.Repo, p.id.Number)
 	case rules.Restore:
 		return rules.Restored{Status: e.Status, Err: p.restore(ctx)}, ctx.Err()
+	case rules.Repair:
+		p.repair(ctx, e.Digest)
 	case rules.Copy:
 		p.startCopy(ctx, e.Seal)
 	case rules.StopCopy:
@@ -138,7 +140,10 @@ func (p *pull) inspect(ctx context.Context) (rules.Event, error) {
 		return nil, err
 	}
 	status, err := p.status(ctx)
-	return rules.Inspected{State: state, Status: status, Marked: p.m.Disk.Marked(p.id.Repo, p.id.Number)}, err
+	if err != nil {
+		return nil, err
+	}
+	return rules.Inspected{State: state, Status: status, Marked: p.verifiedMark(ctx, state.Seal, status)}, ctx.Err()
 }
 
 func (p *pull) tookOver(e rules.TookOver) {

@@ -13,14 +13,14 @@ import (
 func (p *pull) startCopy(ctx context.Context, seal ledger.Seal) {
 	p.stopCopy()
 	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
+	done, sealed := make(chan struct{}), p.rules.State.Seal.Digest
 	p.stopCopy = func() {
 		cancel()
 		<-done
 	}
 	go func() {
 		defer close(done)
-		err := p.copy(ctx, &seal)
+		err := p.copy(ctx, &seal, sealed)
 		if ctx.Err() != nil {
 			return
 		}
@@ -33,7 +33,9 @@ func (p *pull) startCopy(ctx context.Context, seal ledger.Seal) {
 	}()
 }
 
-func (p *pull) copy(ctx context.Context, seal *ledger.Seal) (err error) {
+// copy completes a seal. No command has run since the archive sealed was made, if there is one, so it is never replaced
+// by one that lacks some of its files.
+func (p *pull) copy(ctx context.Context, seal *ledger.Seal, sealed string) (err error) {
 	replicas := p.m.Mirror.Replicas()
 	to := slices.IndexFunc(replicas, func(r ledger.Replica) bool { return r.Boot == seal.Holder })
 	if to < 0 {
@@ -42,7 +44,14 @@ func (p *pull) copy(ctx context.Context, seal *ledger.Seal) (err error) {
 	if seal.Digest != "" && p.m.Carrier.Copy(ctx, seal.Digest, replicas[to]) == nil {
 		return nil
 	}
-	seal.Digest, err = p.m.Carrier.Pack(ctx, p.id)
+	if seal.Digest != "" {
+		err = p.m.Carrier.Recover(ctx, p.id, seal.Digest)
+	} else if sealed != "" { // its status or locks have changed
+		err = p.m.Carrier.CheckPresent(ctx, p.id, sealed)
+	}
+	if err == nil && seal.Digest == "" {
+		seal.Digest, err = p.m.Carrier.Pack(ctx, p.id)
+	}
 	if err != nil {
 		return err
 	}

@@ -70,6 +70,8 @@ type (
 	RemoveFiles struct{}
 	// Restore unpacks the sealed archive.
 	Restore struct{ Status Status }
+	// Repair restores an archive if some of its files have been deleted. It makes one attempt.
+	Repair struct{ Digest string }
 	// Copy starts to pack the files, unless the seal has a digest, and to send them to its holder.
 	Copy struct{ Seal ledger.Seal }
 	// StopCopy abandons the copy, and waits until it no longer reads the files.
@@ -121,6 +123,7 @@ func (Signal) effect()      {}
 func (Mark) effect()        {}
 func (RemoveFiles) effect() {}
 func (Restore) effect()     {}
+func (Repair) effect()      {}
 func (Copy) effect()        {}
 func (StopCopy) effect()    {}
 func (Account) effect()     {}

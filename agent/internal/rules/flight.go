@@ -114,6 +114,7 @@ func (f *flight) record() (running []ledger.Command, rest []string) {
 func (p *Pull) begin(cmd ledger.Command) {
 	p.stopCopy()
 	if len(p.flight.jobs) == 0 {
+		p.repairFor(cmd)
 		p.touch()
 	}
 	if is(forge.Cancel, ledger.NameClose)(cmd) { // jobsMax does not hold these back

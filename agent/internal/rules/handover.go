@@ -18,7 +18,7 @@ func (p *Pull) handOver() {
 		p.Phase = Idle
 	case !p.leaving() || p.copier.to != "":
 	case p.Phase == Idle: // a replica may have just started or recovered, and an operator may have changed a lock
-		p.Phase, p.copier = Leaving, copier{mark: p.copier.mark}
+		p.Phase, p.copier = Leaving, copier{mark: p.copier.mark, planned: p.copier.planned}
 		p.do(Sync{}, ReadStatus{})
 	case p.Phase == Leaving && p.missingCopy().Holder == "" && !p.poster.worthWaiting(p.now) && !p.corrector.worthWaiting(p.now):
 		p.Phase = Gone

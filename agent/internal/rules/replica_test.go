@@ -1,6 +1,7 @@
 package rules_test
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
@@ -203,10 +204,11 @@ func (o *ownership) background() {
 		if len(r.commandsOf(o.pull)) > 0 {
 			w.violate("%s is copied during a command", o.pull.id)
 		}
+		sealed := seal.Digest
 		seal.Digest, o.copying = "", ledger.Seal{}
 		for _, to := range w.replicas {
 			if to.Boot == seal.Holder && !to.dead && !to.paused() {
-				seal.Digest = strconv.FormatUint(w.commit(), 10)
+				seal.Digest = cmp.Or(sealed, strconv.FormatUint(w.commit(), 10))
 				r.archives[seal.Digest] = maps.Clone(r.files(o.pull).plans)
 				to.archives[seal.Digest] = r.archives[seal.Digest]
 			}
@@ -284,7 +286,12 @@ func (o *ownership) perform(effect rules.Effect) rules.Event {
 	case rules.RemoveFiles:
 		delete(r.pulls, p)
 	case rules.Restore:
-		return rules.Restored{Status: e.Status, Err: o.restore()}
+		return rules.Restored{Status: e.Status, Err: o.restore(o.State.Seal.Digest)}
+	case rules.Repair:
+		if len(r.commandsOf(p)) > 0 {
+			w.violate("%s is repaired during a command", p.id)
+		}
+		_ = o.restore(e.Digest) // always, so that an outdated archive shows
 	case rules.Copy:
 		o.copying = e.Seal
 	case rules.StopCopy:
@@ -325,9 +332,9 @@ func (o *ownership) signal() (sent rules.Signalled) {
 	return sent
 }
 
-func (o *ownership) restore() error {
+func (o *ownership) restore(digest string) error {
 	for _, from := range o.at.w.replicas {
-		if plans, ok := from.archives[o.State.Seal.Digest]; ok && !from.dead {
+		if plans, ok := from.archives[digest]; ok && !from.dead {
 			o.at.files(o.pull).plans = maps.Clone(plans)
 			return nil
 		}

@@ -124,7 +124,7 @@ func TestInterruptedPlanWidensNoReplay(t *testing.T) {
 	p := s.planned("x", "y")
 	s.say(p, "plan -d y -- -target=one")
 	s.expect(p, "plan y@1 -target=one")
-	s.a.fuse = 3
+	s.a.fuse = 4
 	p.comment("plan -d y", script{ending: declined})
 	s.expect(p, "~planning again", "plan x@1")
 }
@@ -219,7 +219,7 @@ func TestApplyBehindAPolicyCheckIsRecorded(t *testing.T) {
 
 // Wherever its owner dies, an apply that Atlantis has received is neither delivered again nor reported as refused.
 func TestApplyLeavesTheInboxBeforeItsDelivery(t *testing.T) {
-	for effects := range 8 {
+	for effects := range 9 {
 		s := busy(t)
 		p := s.planned("x", "y")
 		s.a.fuse = 1 + effects

@@ -6,17 +6,24 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockcluster/lockcluster/agent/internal/forge"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/compat"
 )
 
-// copyPause follows when no replica has taken a copy.
-const copyPause = 30 * time.Second
+const (
+	// copyPause follows when no replica has taken a copy.
+	copyPause = 30 * time.Second
+	// confirmInterval bounds how long a copy counts after something has deleted it.
+	confirmInterval = time.Minute
+)
 
 // copier keeps a copy of a pull request's plans on another replica.
 type copier struct {
-	mark      string // of the files, if they need a copy
-	to        string // the process that a copy is being made for
-	confirmed string // the process that has confirmed a copy since the handover began
+	mark      string                 // of the files, if they need a copy
+	planned   []compat.ProjectStatus // the projects whose plans they hold
+	to        string                 // the process that a copy is being made for
+	confirmAt time.Time              // when the holder is asked again; a handover resets it, because a dead process stays registered
 	failed    []string
 	retryAt   time.Time // until then the failed processes are not offered a copy
 }
@@ -44,6 +51,16 @@ func (p *Pull) markFiles(s Status) {
 		p.stopCopy()
 		p.copier = copier{mark: mark}
 	}
+	p.copier.planned = slices.DeleteFunc(slices.Clone(s.Projects), func(project compat.ProjectStatus) bool { return !ledger.HasPlan(project) })
+}
+
+// repairFor brings back deleted files before a command voids their seal. It does not if the command replaces all
+// plans: deleting a clone and planning again is how operators get rid of a broken one.
+func (p *Pull) repairFor(cmd ledger.Command) {
+	kept := slices.ContainsFunc(p.copier.planned, func(project compat.ProjectStatus) bool { return !isPlan(cmd) || !selects(cmd, project) })
+	if kept && p.State.Seal.Mark == p.copier.mark && !is(nameStray, forge.Unlock, ledger.NameClose)(cmd) {
+		p.do(Repair{p.State.Seal.Digest})
+	}
 }
 
 func (p *Pull) stopCopy() {
@@ -67,8 +84,7 @@ func (p *Pull) missingCopy() ledger.Seal {
 	if slices.Contains(candidates, old.Holder) {
 		seal.Holder = old.Holder
 	}
-	// A dead process stays registered for its grace period, so a handover needs a new confirmation.
-	if seal == old && (p.Phase != Leaving || c.confirmed == old.Holder) {
+	if seal == old && p.now.Before(c.confirmAt) {
 		return ledger.Seal{}
 	}
 	return seal
@@ -89,12 +105,18 @@ func (p *Pull) copyFiles() {
 
 // apply stores the seal. A failed copy is no error: the pull request goes on without one.
 func (e Copied) apply(p *Pull) {
+	old := p.State.Seal
 	switch c := &p.copier; {
 	case e.Seal.Holder != c.to || e.Seal.Mark != c.mark: // it was stopped
 	case e.Seal.Digest == "":
 		c.to, c.failed, c.retryAt = "", append(c.failed, c.to), p.now.Add(copyPause)
+		if old.Holder == e.Seal.Holder {
+			p.State.Seal.Holder = ""
+		}
 	default:
-		c.to, c.confirmed, p.State.Seal = "", c.to, e.Seal
+		c.to, c.confirmAt, p.State.Seal = "", p.now.Add(confirmInterval), e.Seal
+	}
+	if p.State.Seal != old {
 		p.save()
 	}
 }
