@@ -95,6 +95,9 @@ func (f *Front) serveConn(ctx context.Context, nc net.Conn) {
 			err = refused("NOAUTH Authentication required.")
 		default:
 			answer, err = f.execute(ctx, name, cmd.Args[1:])
+			if errors.Is(err, errUnsupported) { // Atlantis ignores some errors
+				f.Log.Error("refused a Redis command: use a tested version of Atlantis", "command", fmt.Sprintf("%.20s", name), "error", err)
+			}
 		}
 		if err != nil {
 			answer = errorReply(err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -17,11 +18,13 @@ import (
 )
 
 // Atlantis reads each key that SCAN returns, fails if one has disappeared, and takes a lock's identity from its value.
-// So SCAN returns keys of its own, SCAN/POSITION after scanPrefix, which are served from one consistent listing.
+// So SCAN returns keys of its own, which are served from one consistent listing.
 const (
 	scanPrefix = "scan/"
-	scansMax   = 256
-	scanIdle   = 30 * time.Second // a scan that Atlantis has abandoned is dropped after this
+	// scanKey holds the scan's number and a position. At its start, Atlantis rewrites locks whose key has fewer slashes.
+	scanKey  = scanPrefix + "%d/%d/-/-"
+	scansMax = 256
+	scanIdle = 30 * time.Second // a scan that Atlantis has abandoned is dropped after this
 )
 
 var (
@@ -41,39 +44,57 @@ type scans struct {
 	last int
 }
 
-func (f *Front) scan(ctx context.Context, pattern string) (reply, error) {
-	filter := client.LockFilter{Namespace: f.Store.Namespace}
-	var locks []lockcluster.Lock
-	var err error
-	switch repo, ok := strings.CutPrefix(pattern, compat.LockKeyPrefix); {
-	case pattern == compat.LockKeyPrefix+"*": // the search for keys of Atlantis before v0.40; the cluster has none
-	case ok && strings.HasSuffix(repo, "*"):
-		filter.Repo = strings.TrimSuffix(repo, "*")
-		fallthrough
+// selection is what a pattern matches. The zero value selects all locks.
+type selection struct {
+	repo   string // from pr/REPO*, which on Redis would also match other repositories by mistake
+	prefix string // of the key text, from pr/PREFIX/*
+}
+
+func parsePattern(pattern string) (selection, error) {
+	text, isLock := strings.CutPrefix(pattern, compat.LockKeyPrefix)
+	text, open := strings.CutSuffix(text, "*")
+	switch {
 	case pattern == "pr*":
-		locks, _, err = f.Store.Client.CollectLocks(ctx, filter)
-	default:
-		err = errUnsupported
+		return selection{}, nil
+	case !isLock || !open || strings.ContainsAny(text, `*?\`):
+		return selection{}, errUnsupported
+	case strings.HasSuffix(text, "/"):
+		return selection{prefix: text}, nil
 	}
+	return selection{repo: text}, nil
+}
+
+func (s selection) excludes(l lockcluster.Lock) bool {
+	return s.repo != "" && l.Key.Repo != s.repo || !strings.HasPrefix(l.Key.Text(), s.prefix)
+}
+
+func (f *Front) scan(ctx context.Context, pattern string) (reply, error) {
+	wanted, err := parsePattern(pattern)
 	if err != nil {
 		return nil, err
 	}
-	for _, p := range f.probes() {
-		if p.id.Repo == filter.Repo {
+	locks, _, err := f.Store.Client.CollectLocks(ctx, client.LockFilter{Namespace: f.Store.Namespace, Repo: wanted.repo})
+	if err != nil {
+		return nil, err
+	}
+	unlocking := wanted != selection{}
+	if unlocking {
+		for _, p := range f.probes() {
 			locks = append(locks, p.lock())
 		}
 	}
-	number, err := f.scans.add(&scan{locks: locks, unlocking: filter.Repo != ""})
+	locks = slices.DeleteFunc(locks, wanted.excludes)
+	number, err := f.scans.add(&scan{locks: locks, unlocking: unlocking})
 	answer := redcon.AppendArray(redcon.AppendBulkString(redcon.AppendArray(nil, 2), "0"), len(locks))
 	for i := range locks {
-		answer = redcon.AppendBulkString(answer, fmt.Sprintf("%s%d/%d", scanPrefix, number, i))
+		answer = redcon.AppendBulkString(answer, fmt.Sprintf(scanKey, number, i))
 	}
 	return answer, err
 }
 
 func (f *Front) getScanned(ctx context.Context, key string) (reply, error) {
 	var number, position int
-	if _, err := fmt.Sscanf(key, scanPrefix+"%d/%d", &number, &position); err != nil {
+	if _, err := fmt.Sscanf(key, scanKey, &number, &position); err != nil {
 		return nil, errUnsupported
 	}
 	l, unlocking, err := f.scans.read(number, position)
