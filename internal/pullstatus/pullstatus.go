@@ -118,6 +118,26 @@ func Write(stored, written []byte, locks []lockcluster.Lock) ([]byte, error) {
 	return s.withMarks(), ErrIncomplete
 }
 
+// Untie returns the stored status for a [Write] by a server that knows where commands begin. seen has every lock that
+// the pull request has held or requested since then. Another written plan is new and needs no lock, so an ended grant
+// must not void it.
+func Untie(stored, written []byte, seen []lockcluster.Key) []byte {
+	old, s := parse(stored), parse(written)
+	if old == nil || s == nil {
+		return stored
+	}
+	locked := map[string]bool{}
+	for _, key := range seen {
+		locked[idOf(key)] = true
+	}
+	for _, p := range s.projects {
+		if _, marked := old.marks[p.id]; marked && p.isPlanned() && !locked[p.id] {
+			old.marks[p.id] = needsPlan
+		}
+	}
+	return old.withMarks()
+}
+
 // record updates the mark of a written project, and discards its plan if that must not be applied.
 // lock is nil if the pull request does not hold the project's lock.
 func (s *status) record(p *project, lock *lockcluster.Lock) {

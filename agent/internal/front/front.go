@@ -34,6 +34,7 @@ type Owners interface {
 // Pull is one ownership of a pull request.
 type Pull interface {
 	Fence() ledger.Fence
+	Seen() *SeenLocks
 	// Reading is called for each GET of the status.
 	Reading()
 	// ReadFailed is called when the cluster has not answered such a GET, before Atlantis is told.
@@ -116,6 +117,7 @@ func (f *Front) Backlog() int { return f.backlog.size() }
 type unowned struct{}
 
 func (unowned) Fence() ledger.Fence { return ledger.Fence{} }
+func (unowned) Seen() *SeenLocks    { return nil }
 func (unowned) Reading()            {}
 func (unowned) ReadFailed()         {}
 func (unowned) Writing() func()     { return func() {} }

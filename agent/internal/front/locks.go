@@ -43,9 +43,13 @@ func (k projectLock) get(ctx context.Context) (reply, error) {
 	if l == nil {
 		return replyNull, err
 	}
-	// Atlantis deletes a lock without checking that it still belongs to the pull request that it is unlocking.
 	id, _ := ledger.PullOf(l.Owner)
-	if p, err := k.pull(id); l.Owner.ID == "" && err == nil && p.Unlocking() {
+	p, err := k.pull(id)
+	if err == nil {
+		p.Seen().add(l.Key)
+	}
+	// Atlantis deletes a lock without checking that it still belongs to the pull request that it is unlocking.
+	if l.Owner.ID == "" && err == nil && p.Unlocking() {
 		k.readings.note(k.key(), l.Token, p, began)
 	} else if k.Owners != nil && k.Owners.Queueing(ctx) {
 		return replyNull, nil // a GET does not say who wants the lock; the SET that follows does, and is refused
@@ -70,6 +74,7 @@ func (k projectLock) set(ctx context.Context, value []byte) error {
 		return err
 	}
 	defer p.Writing()()
+	p.Seen().add(req.Key)
 	if err := k.backlog.await(ctx, k.key()); err != nil {
 		return err
 	}

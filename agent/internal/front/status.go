@@ -27,7 +27,7 @@ func (k pullStatus) get(ctx context.Context) (reply, error) {
 		return nil, err
 	}
 	p.Reading()
-	shown, err := k.read(ctx, p.Fence())
+	shown, err := k.read(ctx, p)
 	if err != nil {
 		p.ReadFailed()
 	}
@@ -38,16 +38,19 @@ func (k pullStatus) get(ctx context.Context) (reply, error) {
 }
 
 // read checks the fence last: Atlantis starts an apply on the strength of this answer.
-func (k pullStatus) read(ctx context.Context, fence ledger.Fence) ([]byte, error) {
+func (k pullStatus) read(ctx context.Context, p Pull) ([]byte, error) {
 	if err := k.backlog.await(ctx, k.id.Key()); err != nil {
 		return nil, err
 	}
 	status, err := k.Store.Status(ctx, k.id)
 	if err == nil {
-		err = k.Store.Check(ctx, fence)
+		err = k.Store.Check(ctx, p.Fence())
 	}
 	if err != nil {
 		return nil, err
+	}
+	for _, l := range status.Locks {
+		p.Seen().add(l.Key)
 	}
 	return status.Shown(), nil
 }
@@ -77,13 +80,17 @@ func (k pullStatus) store(ctx context.Context, written []byte) error {
 	if err != nil {
 		return err
 	}
+	if k.id.Number > 0 && !pullstatus.IsStatus(written) {
+		k.Log.Error("a pull status has an unknown format, so its plans are not tied to their locks: use a tested version of Atlantis", "key", k.id.Key())
+	}
 	unread, kept := k.pulls.take(k.id)
 	released := slices.Collect(maps.Keys(kept))
 	var outcome error
 	err = k.backlog.run(ctx, k.id.Key(), p, func(ctx context.Context, late bool) error {
 		stored := Stored{Written: written, Released: released}
 		err := k.Store.ChangeStatus(ctx, p.Fence(), k.id, func(old ledger.Status) (value []byte) {
-			if value, outcome = pullstatus.Write(old.Stored, written, old.Locks); unread {
+			value, outcome = pullstatus.Write(p.Seen().untie(old.Stored, written), written, old.Locks)
+			if unread {
 				outcome = errAfterFailedRead
 			}
 			if stored.Index, stored.Discarded = old.Index, late || outcome != nil; stored.Discarded {

@@ -38,6 +38,9 @@ func (m *Manager) Writers(id ledger.PullID) []ledger.Command {
 // Fence implements [front.Pull].
 func (p *pull) Fence() ledger.Fence { return p.rules.Fence }
 
+// Seen implements [front.Pull].
+func (p *pull) Seen() *front.SeenLocks { return &p.seen }
+
 // Reading implements [front.Pull].
 func (p *pull) Reading() {
 	p.m.atlantis.record(func(c *rules.Census) { c.Read(p.id, time.Now()) })

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/child"
+	"github.com/lockcluster/lockcluster/agent/internal/front"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/rules"
 	"github.com/lockcluster/lockcluster/compat"
@@ -30,6 +31,7 @@ type pull struct {
 	gate     atomic.Pointer[rules.Gate]
 	changed  chan struct{}
 	requests chan request
+	seen     front.SeenLocks
 
 	mu       sync.Mutex // guards observed
 	observed []rules.Event
@@ -127,6 +129,9 @@ func (p *pull) turn(ctx context.Context) error {
 }
 
 func (p *pull) step(e rules.Event) []rules.Effect {
+	if p.rules.Phase != rules.Running {
+		p.seen.Reset()
+	}
 	effects := p.rules.Step(time.Now(), e)
 	p.gate.Store(new(p.rules.Gate()))
 	p.holdSlot(p.rules.NeedsSlot())
