@@ -79,6 +79,8 @@ type Config struct {
 	PriorityLabels map[string]lockcluster.Priority
 	// KeepClosedLocks stops all replicas from asking the forge for closed pull requests and releasing their locks.
 	KeepClosedLocks bool
+	// ForceJoin admits a new replica whose Atlantis URL, executable name or status name differs from the namespace's.
+	ForceJoin bool
 }
 
 func invalid(format string, args ...any) error { return configError{fmt.Errorf(format, args...)} }
@@ -167,7 +169,7 @@ func awaitCluster(ctx context.Context, log *slog.Logger, call func() error) erro
 	for {
 		err := call()
 		switch {
-		case err == nil || ctx.Err() != nil || errors.Is(err, ledger.ErrRival):
+		case err == nil || ctx.Err() != nil || errors.Is(err, ledger.ErrRival) || errors.Is(err, ledger.ErrOtherInstallation):
 			return err
 		case errors.Is(err, client.ErrTLS), errors.Is(err, lockcluster.ErrUnauthenticated), errors.Is(err, lockcluster.ErrDenied):
 			return fmt.Errorf("the cluster rejects the agent: give --ca-file, and --token-file with a token of role client for this namespace: %w", err)

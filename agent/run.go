@@ -38,6 +38,7 @@ const (
 type replica struct {
 	Config
 	settings     child.Settings
+	membership   child.Membership
 	certificate  *tls.Certificate // for users, or nil
 	listener     net.Listener
 	registry     *prometheus.Registry
@@ -78,6 +79,10 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer store.Client.Close()
+	r.membership, err = child.OpenMembership(settings.DataDir)
+	if err != nil {
+		return fmt.Errorf("open Atlantis's directories: %w", err)
+	}
 	disk, err := child.OpenDisk(ctx, settings, r.Log)
 	if err != nil {
 		return ignoreStop(ctx, err)
@@ -121,6 +126,9 @@ func (r *replica) start(ctx, alive context.Context, store *ledger.Store, disk *c
 		r.registration, err = store.Admit(ctx, self, r.Grace)
 		return err
 	}); err != nil {
+		return err
+	}
+	if err := r.enroll(ctx, store); err != nil {
 		return err
 	}
 	r.settings.VCS.URL = cmp.Or(r.settings.VCS.URL, r.defaultURL())
@@ -175,7 +183,7 @@ func (r *replica) startAtlantis(ctx, alive context.Context) (version string, err
 	for {
 		status, err := r.atlantis.Status(ctx)
 		if err == nil {
-			return status.Version, status.CheckVersion()
+			return r.checkAtlantis(ctx, status)
 		}
 		select {
 		case <-r.process.Exited():

@@ -17,8 +17,6 @@ import (
 )
 
 const (
-	// searchTimeout allows for finding Atlantis's process behind a wrapper.
-	searchTimeout = 3 * time.Second
 	// Limits of the HTTP port.
 	connectionsMax = 4096
 	headerTimeout  = 10 * time.Second
@@ -33,12 +31,6 @@ func (r *replica) serve(ctx, alive context.Context) error {
 	rival := make(chan error, 1)
 	work.Go(func() { rival <- r.heartbeat(working) })
 	work.Go(func() { r.manager.WatchAtlantis(working) })
-	work.Go(func() {
-		if ledger.Sleep(working, searchTimeout) && !r.process.Visible() {
-			r.Log.Warn("cannot see Atlantis's processes: while it is busy, commands wait 30 s for each other and no plan is copied or moved: " +
-				"run the agent on Linux, with /proc and as Atlantis's user")
-		}
-	})
 	err := r.adopt(ctx)
 	server := &http.Server{
 		Handler:           web.New(web.Config{Manager: r.manager, Atlantis: r.atlantis, Peers: r.peers, ClusterTLS: r.Client.TLS, Registry: r.registry}),

@@ -59,19 +59,6 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 	return s, nil
 }
 
-// CheckVersion returns an error unless Atlantis is v0.47 or later, or a development build.
-func (s Status) CheckVersion() error {
-	version, _, _ := strings.Cut(s.Version, " ") // "0.47.1 (commit: ...) (build date: ...)"
-	if version == "dev" {
-		return nil
-	}
-	var major, minor int
-	if _, err := fmt.Sscanf(strings.TrimPrefix(version, "v"), "%d.%d", &major, &minor); err == nil && (major > 0 || minor >= 47) {
-		return nil
-	}
-	return fmt.Errorf("unsupported Atlantis version %q: the agent requires v0.47 or later: upgrade Atlantis", version)
-}
-
 // Answer is Atlantis's response to an event.
 type Answer struct {
 	Code    int

@@ -31,6 +31,8 @@ type Settings struct {
 	PolicyChecks         bool   // --enable-policy-checks
 	Forges               forge.Accounts
 	VCS                  vcs.Config
+	// Identity has the explicit settings that tell two installations apart, by name.
+	Identity map[string]string
 
 	logins []login
 }
@@ -39,42 +41,48 @@ type Settings struct {
 // and defaults, and rejects settings that the agent cannot work with. command is "atlantis server
 // FLAGS...", possibly behind a wrapper that passes its arguments on.
 func ReadSettings(command, environ []string) (Settings, error) {
-	src, err := readSources(command, environ)
+	src, err := readSources(command, environ, "")
 	if err != nil {
 		return Settings{}, err
 	}
 	src.rejectConflicts()
-	s := Settings{
-		Port:           src.integer("port"),
-		URL:            src.get("atlantis-url"),
-		DataDir:        src.directory(cmp.Or(src.get("data-dir"), "~/.atlantis")),
-		CertFile:       src.get("ssl-cert-file"),
-		KeyFile:        src.get("ssl-key-file"),
-		Executable:     cmp.Or(src.get("executable-name"), "atlantis"),
-		APISecret:      src.get("api-secret"),
-		MergeCheckout:  src.get("checkout-strategy") == "merge",
-		RegexpCommands: src.boolean("enable-regexp-cmd"),
-		PolicyChecks:   src.boolean("enable-policy-checks"),
-	}
-	s.Forges, s.logins = src.forges()
-	s.VCS = src.vcs(s.Forges)
-	if dir := src.get("share-plan-dir"); dir != "" && src.directory(dir) != s.DataDir {
-		s.PlanDir = src.directory(dir)
-	}
-	if src.boolean("web-basic-auth") {
-		s.WebUser = cmp.Or(src.get("web-username"), "atlantis")
-		s.WebPassword = cmp.Or(src.get("web-password"), "atlantis")
-	}
-	if s.Port < 0 || s.Port > 65535 {
-		src.reject("port", "is not a port: use 1 to 65535")
-	}
-	if (s.CertFile == "") != (s.KeyFile == "") {
-		src.errs = append(src.errs, errors.New("only one of --ssl-cert-file and --ssl-key-file is set: set both or neither"))
-	}
+	src.rejectUnsupported()
+	s := src.settings()
 	if err := errors.Join(src.errs...); err != nil {
 		return Settings{}, err
 	}
 	return s, nil
+}
+
+func (s *sources) settings() Settings {
+	c := Settings{
+		Port:           s.integer("port"),
+		URL:            s.get("atlantis-url"),
+		DataDir:        s.directory(cmp.Or(s.get("data-dir"), "~/.atlantis")),
+		CertFile:       s.get("ssl-cert-file"),
+		KeyFile:        s.get("ssl-key-file"),
+		Executable:     cmp.Or(s.get("executable-name"), "atlantis"),
+		APISecret:      s.get("api-secret"),
+		MergeCheckout:  s.get("checkout-strategy") == "merge",
+		RegexpCommands: s.boolean("enable-regexp-cmd"),
+		PolicyChecks:   s.boolean("enable-policy-checks"),
+	}
+	c.Forges, c.logins = s.forges()
+	c.VCS, c.Identity = s.vcs(c.Forges), s.identity()
+	if dir := s.get("share-plan-dir"); dir != "" && s.directory(dir) != c.DataDir {
+		c.PlanDir = s.directory(dir)
+	}
+	if s.boolean("web-basic-auth") {
+		c.WebUser = cmp.Or(s.get("web-username"), "atlantis")
+		c.WebPassword = cmp.Or(s.get("web-password"), "atlantis")
+	}
+	if c.Port < 0 || c.Port > 65535 {
+		s.reject("port", "is not a port: use 1 to 65535")
+	}
+	if (c.CertFile == "") != (c.KeyFile == "") {
+		s.errs = append(s.errs, errors.New("only one of --ssl-cert-file and --ssl-key-file is set: set both or neither"))
+	}
+	return c
 }
 
 func (s *sources) rejectConflicts() {
@@ -87,6 +95,12 @@ func (s *sources) rejectConflicts() {
 		if _, flag := s.flags[name]; flag || value != "" && !isServiceLink(value) {
 			s.reject(name, "conflicts with the agent, which connects Atlantis to the cluster: remove it")
 		}
+	}
+}
+
+func (s *sources) rejectUnsupported() {
+	if strings.Contains(strings.ToLower(s.get(experiments)), "durable-storage") {
+		s.reject(experiments, "includes durable-storage, which is not supported: Atlantis would store state that the agent cannot fence or move: remove it")
 	}
 	if s.boolean("enable-external-stores") {
 		s.reject("enable-external-stores", "is not supported: a former owner of a pull request could overwrite its plan in a shared store: remove it")

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,6 +13,12 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+)
+
+const (
+	configSizeMax = 1 << 20
+	// experiments is a list setting of Atlantis after v0.47.
+	experiments = "experiments"
 )
 
 // switches are the flags of "atlantis server" that take no value.
@@ -32,10 +39,12 @@ var switches = strings.Fields(`
 type sources struct {
 	wrapper          []string // the arguments before "server"
 	flags, env, file map[string]string
+	used             map[string]bool // the names that get was called with
 	errs             []error
 }
 
-func readSources(command, environ []string) (*sources, error) {
+// readSources prefixes a relative path of the config file with dir.
+func readSources(command, environ []string, dir string) (*sources, error) {
 	at := slices.Index(command, "server")
 	if at < 1 {
 		return nil, errors.New(`the command has no "server" argument, so the agent cannot read and extend Atlantis's flags: ` +
@@ -45,12 +54,15 @@ func readSources(command, environ []string) (*sources, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &sources{wrapper: command[1:at], flags: flags, env: map[string]string{}}
+	s := &sources{wrapper: command[1:at], flags: flags, env: map[string]string{}, used: map[string]bool{}}
 	for _, entry := range environ {
 		name, value, _ := strings.Cut(entry, "=")
 		s.env[name] = value
 	}
 	if path := s.get("config"); path != "" {
+		if !filepath.IsAbs(path) {
+			path = dir + path
+		}
 		if s.file, err = readConfig(path); err != nil {
 			return nil, fmt.Errorf("read Atlantis's config file %s: %w", path, err)
 		}
@@ -81,6 +93,9 @@ func parseFlags(args []string) (map[string]string, error) {
 			i++
 			value = args[i]
 		}
+		if name == experiments { // a list flag adds to its earlier values
+			value += "," + flags[name]
+		}
 		flags[name] = value
 	}
 	return flags, nil
@@ -96,7 +111,7 @@ func readConfig(path string) (map[string]string, error) {
 	default:
 		return nil, errors.New("unsupported format: use a .yaml, .yml or .json file")
 	}
-	data, err := os.ReadFile(path)
+	data, err := readLimited(path)
 	if err != nil {
 		return nil, err
 	}
@@ -121,9 +136,26 @@ func readConfig(path string) (map[string]string, error) {
 			values[name] = strconv.FormatFloat(value, 'f', -1, 64)
 		case string, int, int64, uint64:
 			values[name] = fmt.Sprint(value)
+		case []any, map[string]any:
+			if name == experiments {
+				values[name] = fmt.Sprint(value)
+			}
 		}
 	}
 	return values, nil
+}
+
+func readLimited(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, configSizeMax+1))
+	if len(data) > configSizeMax {
+		return nil, fmt.Errorf("it exceeds %d MiB: check that --config names the server's configuration", configSizeMax>>20)
+	}
+	return data, err
 }
 
 func variable(name string) string {
@@ -147,6 +179,7 @@ func (s *sources) get(name string) string {
 			s.errs = append(s.errs, fmt.Errorf(`%s comes before "server", where the agent cannot interpret it: pass --%s after "server"`, key, name))
 		}
 	}
+	s.used[name] = true
 	value, _ := s.lookup(name)
 	return value
 }

@@ -166,6 +166,12 @@ func TestAtlantisAgrees(t *testing.T) {
 	t.Cleanup(stub.Close)
 	for _, bitbucket := range []forge.Kind{forge.BitbucketCloud, forge.BitbucketServer} {
 		a := startStock(t, bitbucket, stub.URL)
+		for _, ping := range a.accounts.Pings() {
+			response, _ := a.post(t, ping)
+			expect(t, response, "Ignoring unsupported")
+			response, _ = stock{Process: a.Process}.post(t, ping) // unsigned
+			expect(t, response, "signature", "did not match", "did not pass validation", "authentication failed")
+		}
 		served := func(s sample) bool { return (s.forge == forge.BitbucketCloud) == (bitbucket == forge.BitbucketCloud) }
 		for _, s := range samples(stub.URL, "infra") {
 			if served(s) {

@@ -64,6 +64,7 @@ running commands. It exits with status 1 if Atlantis exits: have it restarted.`,
 	fs.DurationVar(&f.Grace, "grace", agent.DefaultGrace, "how long this replica may be silent before others take over")
 	fs.DurationVar(&f.StopTimeout, "stop-timeout", agent.DefaultStopTimeout, "how long running commands may take after SIGTERM")
 	fs.BoolVar(&f.Adopt, "adopt", false, "keep the plans that Atlantis made in this data directory without an agent")
+	fs.BoolVar(&f.ForceJoin, "force-join", false, "join although Atlantis's URL, executable name or status name differs from the namespace's")
 	fs.IntVar(&f.ArchiveMiB, "archive-mib", agent.DefaultArchiveMiB, "largest copy of a pull request's files or of a provider, in `MiB`")
 	fs.IntVar(&f.ArchivesMiB, "archives-mib", agent.DefaultArchivesMiB, "disk space for all copies on this replica, in `MiB`")
 	fs.StringArrayVar(&f.labels, "priority-label", nil, "`LABEL=PRIORITY` queues pull requests with that label as low, high or critical; repeatable")
@@ -84,7 +85,7 @@ func (f *agentFlags) check(cmd *cobra.Command, words []string) error {
 	case f.redisOnly && len(words) > 0:
 		return usagef("--redis-only starts no Atlantis: remove the command, or the flag")
 	case f.redisOnly:
-		ignored, mode = []string{"name", "listen", "advertise", "grace", "stop-timeout", "adopt", "archive-mib", "archives-mib", "priority-label", "keep-closed-locks"},
+		ignored, mode = []string{"name", "listen", "advertise", "grace", "stop-timeout", "adopt", "force-join", "archive-mib", "archives-mib", "priority-label", "keep-closed-locks"},
 			"has no effect with --redis-only"
 	case len(words) == 0:
 		return usagef("give Atlantis's command after the flags: lockcluster agent --endpoints HOST:PORT -- atlantis server FLAGS")
