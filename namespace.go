@@ -7,7 +7,7 @@ const agentSuffix = "+agent"
 
 // AgentNamespace returns the namespace in which the agents that serve namespace ns keep their
 // bookkeeping. It holds documents only. The replicated log decides about it in every mode; it is
-// absent from listings and exports, and a restore clears it. Access takes at least [RoleClient] in ns.
+// absent from listings and exports. Access takes at least [RoleClient] in ns.
 //
 // A [Txn] in it may contain requests for ns, which makes them conditional on the bookkeeping. Such a
 // transaction fails with [ErrRefused] unless the enhanced system decides all of ns.

@@ -75,6 +75,10 @@ func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) (lockcluster.Re
 	if !n.IsLeader() {
 		return lockcluster.Result{}, n.lead.notLeader()
 	}
+	if level := mem.View().Level(); level > n.restoreLevel() {
+		return lockcluster.Result{}, fmt.Errorf("%w: the backup is of level %d, which a node of level %d cannot read: upgrade all nodes first",
+			lockcluster.ErrRefused, level, n.restoreLevel())
+	}
 	if err := n.NoteAction(context.WithoutCancel(ctx), "restore-backup", fmt.Sprintf("of log index %d", mem.View().Index())); err != nil {
 		return lockcluster.Result{}, err
 	}
@@ -174,10 +178,17 @@ func (n *Node) followOr(reason error) {
 // The log is applied, and nothing is written meanwhile. It returns the greatest token so far.
 func (n *Node) restoreState(mem *state.Mem) (token lockcluster.Token, err error) {
 	before := n.machine.fsm.Store().View()
+	var rewind state.Rewind
+	if n.restoreLevel() >= command.LevelRecovery {
+		rewind = state.Rewind{Cause: state.RewindRestore, Index: n.raft.LastIndex() + 1} // the snapshot's, which no entry gets
+	}
 	// The log must go on after the restored state, in index and in term.
-	mem.Update(n.raft.LastIndex(), n.raft.CurrentTerm(), func(tx state.Tx) { token = state.RaiseEpoch(tx, before) })
+	mem.Update(n.raft.LastIndex(), n.raft.CurrentTerm(), func(tx state.Tx) { token = rewind.RaiseEpoch(tx, before) })
 	return token, n.install(mem)
 }
+
+// restoreLevel is [Node.Level] for a restore, which a new cluster may get before all of its nodes have started.
+func (n *Node) restoreLevel() int { return n.lowestLevel(command.LevelMax) }
 
 // install has raft replace the state of all nodes by mem.
 func (n *Node) install(mem *state.Mem) error {

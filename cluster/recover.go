@@ -229,7 +229,8 @@ func (r *Recovery) Run() (epoch uint64, oldData string, err error) {
 	}
 	before := r.mem.View()
 	index := r.LastIndex + skippedIndexes
-	r.mem.Update(index, r.LastTerm, func(tx state.Tx) { epoch = state.RaiseEpoch(tx, before).Epoch })
+	rewind := state.Rewind{Cause: state.RewindRecovery, Index: index} // as the only member, this version sets the level
+	r.mem.Update(index, r.LastTerm, func(tx state.Tx) { epoch = rewind.RaiseEpoch(tx, before).Epoch })
 	self := raft.Server{ID: raft.ServerID(r.NodeID), Address: r.to[raft.ServerID(r.NodeID)]}
 	oldData, err = r.stopped.GoOn(storage.GoOn{
 		Index: index, Term: r.LastTerm, CurrentTerm: r.term + skippedTerms, Self: self,

@@ -75,7 +75,7 @@ func smallState(tb testing.TB) *fsm.FSM {
 	leased := key
 	leased.Project = "p"
 	client := lockcluster.RequestID{ClientID: "c", Sequence: 40, AckedBelow: 40}
-	at := history.Position{Index: 9, Term: 2, Time: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Level: command.LevelMax}
+	at := history.Position{Index: 9, Term: 2, Time: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Level: command.LevelReplicas}
 	mustApply(tb, f, at,
 		command.Command{Request: lockcluster.Acquire{Key: key, Owner: lockcluster.Owner{Host: "github.com", Repo: "org/app", Pull: 1}, Value: []byte("v")}},
 		command.Command{ID: client, Request: lockcluster.Acquire{Key: leased, Owner: lockcluster.Owner{ID: "x"}, TTL: time.Minute}},

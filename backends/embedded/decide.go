@@ -192,10 +192,11 @@ func (n *Node) apply(calls []*call) (e *entry, err error) {
 		e = &entry{index: index + 1, term: n.nextTerm()}
 		overlay := state.NewOverlay(r)
 		if lost := n.lost.Load(); lost != nil {
+			rewind := state.Rewind{Cause: state.RewindRecovery, Index: e.index}
 			if n.shared.Configured() > lost.term { // others have changed users or settings since
-				state.RaiseEpochOnly(overlay, lost.view)
+				rewind.RaiseEpochOnly(overlay, lost.view)
 			} else {
-				state.RaiseEpoch(overlay, lost.view)
+				rewind.RaiseEpoch(overlay, lost.view)
 			}
 		}
 		now := time.Now()
@@ -225,7 +226,8 @@ func (n *Node) apply(calls []*call) (e *entry, err error) {
 func (n *Node) replace(c *call) *entry {
 	before := n.image.View()
 	e := &entry{index: before.Index() + 1, term: n.nextTerm(), replaced: true}
-	c.state.Update(e.index, e.term, func(tx state.Tx) { c.res.Token = state.RaiseEpoch(tx, before) })
+	rewind := state.Rewind{Cause: state.RewindRestore, Index: e.index}
+	c.state.Update(e.index, e.term, func(tx state.Tx) { c.res.Token = rewind.RaiseEpoch(tx, before) })
 	c.res.Status, c.res.Index = lockcluster.StatusApplied, e.index
 	after := c.state.View()
 	before.Scan("", "", func(key string, _ []byte) bool {

@@ -31,8 +31,10 @@ const (
 	LevelGate = 8
 	// LevelReplicas: the rules that several replicas of Atlantis depend on. fsm/DESIGN.md lists them.
 	LevelReplicas = 9
+	// LevelRecovery: a restore or a recovery keeps the agents' records of pull requests.
+	LevelRecovery = 10
 
-	LevelMax = LevelReplicas // that this build knows
+	LevelMax = LevelRecovery // that this build knows
 )
 
 // Brief takes the value that req has brought out of its answer, which is kept on every node

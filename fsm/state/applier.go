@@ -213,12 +213,14 @@ const skippedEpochs = 1_000_000
 // RaiseEpoch makes a restored state follow the one that it replaces: every
 // token that it grants is newer than all that were granted before, and it gives
 // out no lease epoch and no ticket again. It returns the greatest token so far.
-func RaiseEpoch(tx Tx, before *View) lockcluster.Token { return raiseEpoch(tx, before, true) }
+func RaiseEpoch(tx Tx, before *View) lockcluster.Token { return Rewind{}.RaiseEpoch(tx, before) }
 
 // RaiseEpochOnly is [RaiseEpoch] for a state whose users and settings are newer than those before.
-func RaiseEpochOnly(tx Tx, before *View) lockcluster.Token { return raiseEpoch(tx, before, false) }
+func RaiseEpochOnly(tx Tx, before *View) lockcluster.Token {
+	return Rewind{}.RaiseEpochOnly(tx, before)
+}
 
-func raiseEpoch(tx Tx, before *View, configured bool) lockcluster.Token {
+func raiseEpoch(tx Tx, before *View, configured bool, r Rewind) lockcluster.Token {
 	var old statepb.MetaRecord
 	get(before, keyMeta, &old)
 	a := Begin(tx, Env{})
@@ -230,7 +232,7 @@ func raiseEpoch(tx Tx, before *View, configured bool) lockcluster.Token {
 		now.LastTicket = max(now.LastTicket, waits.GetLastTicket()) // nobody's ticket becomes another's
 	}
 	a.dropEvents(before.Index() + 1)
-	a.dropBookkeeping()
+	a.rewindBookkeeping(r, before)
 	if configured {
 		keepCluster(tx, before)
 	}

@@ -16,19 +16,15 @@ func Documents(r Reader, ns, prefix string, yield func(*lockcluster.Document) bo
 	})
 }
 
-// dropBookkeeping removes the agents' records from a restored state. They describe processes, files and
-// undelivered webhooks as of the backup; delivering those again could repeat an apply.
-func (a *Applier) dropBookkeeping() {
-	var all []*lockcluster.Document
-	for _, ns := range allNamespaces(a.tx) {
+// bookkeeping returns the documents of all agent namespaces.
+func bookkeeping(r Reader) (all []*lockcluster.Document) {
+	for _, ns := range allNamespaces(r) {
 		if lockcluster.IsAgentNamespace(ns) {
-			Documents(a.tx, ns, "", func(d *lockcluster.Document) bool {
+			Documents(r, ns, "", func(d *lockcluster.Document) bool {
 				all = append(all, d)
 				return true
 			})
 		}
 	}
-	for _, d := range all {
-		a.removeDocument(d)
-	}
+	return all
 }
