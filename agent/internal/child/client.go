@@ -66,6 +66,12 @@ type Answer struct {
 	Started bool // a command now runs in the background; otherwise Atlantis is done with the event
 }
 
+// Forbidden reports whether the repository is not on the allowlist. The code does not tell: it is 200 for Gitea, and
+// also 403 for a failed clean-up.
+func (a Answer) Forbidden() bool {
+	return a.Text == "repo not allowlisted" || strings.HasPrefix(a.Text, "pull request event from non-allowlisted repo")
+}
+
 // Deliver posts an event to /events once, and never retries.
 func (c *Client) Deliver(ctx context.Context, header http.Header, body []byte) (Answer, error) {
 	if err := ctx.Err(); err != nil {

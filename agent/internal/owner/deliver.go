@@ -55,7 +55,7 @@ func (p *pull) send(ctx context.Context, e rules.Send) (rules.Event, error) {
 	}
 	called := p.m.atlantis.calling(p.id)
 	answer, err := p.deliver(ctx, e.Webhook)
-	called(answer)
+	called(answer.Answer)
 	switch {
 	case errors.Is(err, child.ErrNotSent):
 		return nil, err
@@ -65,18 +65,23 @@ func (p *pull) send(ctx context.Context, e rules.Send) (rules.Event, error) {
 		p.m.Metrics.replans.Inc()
 		p.log.Info("issued a command", "command", e.Command.Name, "user", e.Command.User, "reason", e.Command.Why)
 	}
-	return rules.Answered{Entry: e.Entry, Answer: answer}, nil
+	answer.Entry = e.Entry
+	return answer, nil
 }
 
-func (p *pull) deliver(ctx context.Context, w forge.Webhook) (rules.Answer, error) {
+func (p *pull) deliver(ctx context.Context, w forge.Webhook) (rules.Answered, error) {
 	answer, err := p.m.atlantis.client.Deliver(ctx, p.m.Settings.Forges.Header(w), w.Body)
+	answered := rules.Answered{Answer: rules.Handled}
 	switch {
 	case err != nil && !errors.Is(err, child.ErrNotSent):
-		return rules.NoAnswer, err
+		answered.Answer = rules.NoAnswer
 	case answer.Started:
-		return rules.Started, nil
-	case answer.Code >= http.StatusBadRequest: // its text can quote the payload, and is in Atlantis's log
-		p.log.Warn("Atlantis rejected a webhook", "status", answer.Code)
+		answered.Answer = rules.Started
+	case answer.Forbidden():
+		answered.Rejection = rules.Forbidden
+	case answer.Code >= http.StatusBadRequest: // its text can quote the payload
+		p.log.Error("Atlantis rejected a webhook: its log has the reason", "status", answer.Code)
+		answered.Rejection = rules.Rejected
 	}
-	return rules.Handled, err
+	return answered, err
 }

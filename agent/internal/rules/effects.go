@@ -99,7 +99,9 @@ const (
 	Expired    Outcome = "expired"
 	Unreadable Outcome = "unreadable"
 	Unknown    Outcome = "unknown"
-	Dropped    Outcome = "dropped" // by a later push, cancel or close
+	Dropped    Outcome = "dropped"   // by a later push, cancel or close
+	Rejected   Outcome = "rejected"  // by Atlantis
+	Forbidden  Outcome = "forbidden" // by Atlantis's allowlist
 )
 
 func (Inspect) effect()     {}

@@ -102,6 +102,8 @@ type (
 	Answered struct {
 		Entry  *ledger.Entry
 		Answer Answer
+		// Rejection is [Rejected] or [Forbidden] if the event is [Handled] with an error.
+		Rejection Outcome
 	}
 	// Joined responds to [Join].
 	Joined struct {

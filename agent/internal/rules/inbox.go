@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -177,17 +178,34 @@ func (a Answered) apply(p *Pull) {
 	if a.Answer == Handled {
 		j.stage = handled
 	}
+	p.reportRejection(j.Command, a.Rejection)
 	switch {
 	case a.Entry != nil && a.Answer != NoAnswer:
 		if j.Name == ledger.NameClose { // Atlantis does not repeat a clean-up that fails
 			p.do(CleanUp{})
 		}
-		p.record(j.Command, Delivered, "")
-		p.account(*a.Entry, Delivered)
+		if a.Rejection == "" {
+			p.record(j.Command, Delivered, "")
+		}
+		p.account(*a.Entry, cmp.Or(a.Rejection, Delivered))
 	case a.Entry != nil && j.ChangesState():
 		p.record(j.Command, Unknown, "Atlantis did not respond")
 		p.enqueue(ledger.Notice{Text: "it is not known whether Atlantis received " + Subject(j.Command) + ". It is not repeated. If no result follows, comment it again"})
 		p.account(*a.Entry, Unknown)
+	}
+}
+
+// reportRejection replaces the error that the forge would have shown for its webhook.
+func (p *Pull) reportRejection(cmd ledger.Command, rejection Outcome) {
+	switch {
+	case rejection == Forbidden: // Atlantis comments by itself, unless that is silenced
+		p.record(cmd, rejection, "the repository is not in Atlantis's --repo-allowlist")
+	case rejection == Rejected && cmd.Name == ledger.NameClose:
+		p.record(cmd, rejection, "Atlantis's clean-up failed, so the agent released the locks")
+	case rejection == Rejected:
+		why := "Atlantis rejected it. The log of replica " + forge.Literal(p.Self) + " has the reason"
+		p.record(cmd, rejection, why)
+		p.enqueue(ledger.Notice{Text: Subject(cmd) + " was not run, because " + why})
 	}
 }
 
