@@ -6,12 +6,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/cluster/storage"
 	"github.com/lockcluster/lockcluster/fsm/command"
 )
 
-// shortageKept is how long a node that does not answer any more counts as full.
+// shortageKept is how long the last report of its disk counts for a node that does not answer any more.
 const shortageKept = 30 * time.Second
 
 // diskTick is how often the log's size and the free space are looked at.
@@ -50,7 +52,7 @@ func (n *Node) measureSpace() {
 	switch {
 	case now == before:
 	case now == storage.SpaceFull:
-		n.logger.Error("documents are refused: the disk of the data directory is full: free space there", "free", storage.Megabytes(free))
+		n.logger.Error("the disk of the data directory is full: free space there: documents are refused unless a majority has space", "free", storage.Megabytes(free))
 	case now == storage.SpaceLow:
 		n.logger.Warn("snapshots are taken early: the disk of the data directory has little space: free some there", "free", storage.Megabytes(free))
 	default:
@@ -60,26 +62,38 @@ func (n *Node) measureSpace() {
 
 // DiskFull returns an error that wraps [lockcluster.ErrNoSpace] while a disk has too
 // little space for documents, else nil. The leader covers the disks of all nodes, another
-// node its own.
-func (n *Node) DiskFull() error {
-	if full := n.fullDisks(); full != "" {
-		return fmt.Errorf("%w: %s", lockcluster.ErrNoSpace, full)
+// node its own. It is a warning: [Node.HasSpaceFor] says whether documents are refused.
+func (n *Node) DiskFull() error { return noSpace(fullDisks(n.disks())) }
+
+// HasSpaceFor returns an error that wraps [lockcluster.ErrNoSpace] if req would be refused for lack of space. It is
+// for a request that another system decides, and whose outcome is then copied into the log. Call it on the leader.
+func (n *Node) HasSpaceFor(req lockcluster.Request) error { return noSpace(n.spaceRefusal(req)) }
+
+func noSpace(reason string) error {
+	if reason == "" {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("%w: %s", lockcluster.ErrNoSpace, reason)
+}
+
+// disks returns the state of this node's disk by its id, and on the leader those that the others have reported.
+func (n *Node) disks() map[string]NodeStatus {
+	disks := map[string]NodeStatus{}
+	if n.lead.current().Self {
+		disks = n.recent(shortageKept)
+	}
+	free, short := n.disk.Space()
+	disks[n.cfg.NodeID] = NodeStatus{DiskFree: free, DiskFull: short == storage.SpaceFull}
+	return disks
 }
 
 // fullDisks names the disks with too little space for documents, with advice. It is empty
 // if all have enough.
-func (n *Node) fullDisks() string {
+func fullDisks(disks map[string]NodeStatus) string {
 	var full []string
-	if free, short := n.disk.Space(); short == storage.SpaceFull {
-		full = append(full, fmt.Sprintf("%s has %s left", n.cfg.NodeID, storage.Megabytes(free)))
-	}
-	if n.lead.current().Self { // all nodes store the same, so a document needs space on each of them
-		for id, s := range n.recent(shortageKept) {
-			if s.DiskFull {
-				full = append(full, fmt.Sprintf("%s has %s left", id, storage.Megabytes(s.DiskFree)))
-			}
+	for id, s := range disks {
+		if s.DiskFull {
+			full = append(full, fmt.Sprintf("%s has %s left", id, storage.Megabytes(s.DiskFree)))
 		}
 	}
 	if full == nil {
@@ -89,19 +103,40 @@ func (n *Node) fullDisks() string {
 	return strings.Join(full, ", ") + ": free space on the disk of the data directory; locks and deletes go on meanwhile"
 }
 
-// HasSpaceFor is DiskFull for a request that another system decides, and whose outcome is
-// then copied into the log. Call it on the leader.
-func (n *Node) HasSpaceFor(req lockcluster.Request) error {
+// spaceRefusal returns why there is no space for req, or "".
+func (n *Node) spaceRefusal(req lockcluster.Request) string {
 	if !command.Grows(req) {
-		return nil
+		return ""
 	}
-	return n.DiskFull()
+	disks := n.disks()
+	if full := fullDisks(disks); full != "" && quorumNeedsFullDisk(n.servers(), disks) {
+		return full
+	}
+	return ""
+}
+
+// quorumNeedsFullDisk reports whether a voter is full, and those known to have space are no majority. Documents can
+// use up a full node's reserve, which halts it. That must not cost the quorum.
+func quorumNeedsFullDisk(servers []raft.Server, disks map[string]NodeStatus) bool {
+	var voters, full, roomy int
+	for _, s := range servers {
+		if s.Suffrage != raft.Voter {
+			continue
+		}
+		voters++
+		if disk, known := disks[string(s.ID)]; disk.DiskFull {
+			full++
+		} else if known {
+			roomy++
+		}
+	}
+	return full > 0 && roomy <= voters/2
 }
 
 const reasonEarlierVersion = "a node of the cluster runs an earlier version, or has not said which: upgrade all of them"
 
 // refusal returns why this leader does not propose req now, and false if it may be proposed.
-// Requests that only add data are refused while a disk is full; locks are small, and deletes
+// Requests that only add data are refused while the quorum needs a full disk; locks are small, and deletes
 // free space. A node of an earlier build would halt at a request that it does not know.
 func (n *Node) refusal(req lockcluster.Request) (outcome, bool) {
 	if level := command.LevelOf(req); level > command.LevelFirst {
@@ -113,10 +148,8 @@ func (n *Node) refusal(req lockcluster.Request) (outcome, bool) {
 			return outcome{status: statusNotProposed, reason: reasonEarlierVersion}, true
 		}
 	}
-	if command.Grows(req) {
-		if reason := n.fullDisks(); reason != "" {
-			return outcome{status: statusNoSpace, reason: reason}, true
-		}
+	if reason := n.spaceRefusal(req); reason != "" {
+		return outcome{status: statusNoSpace, reason: reason}, true
 	}
 	return outcome{}, false
 }

@@ -50,7 +50,7 @@ func newMetrics(r prometheus.Registerer, leaderChanges, droppedLines func() uint
 	m.snapshotAge = gauge("raft_entries_since_snapshot", "Log entries since the newest snapshot.")
 	m.inFlight = gauge("raft_proposals_in_flight", "Log entries proposed by this node that are not completed yet.")
 	m.diskFree = gauge("disk_free_bytes", "Space left for the data directory, the node's reserve included.")
-	m.diskShortage = gauge("disk_shortage", "0: enough space; 1: little, snapshots are taken early; 2: documents are refused.")
+	m.diskShortage = gauge("disk_shortage", "0: enough space; 1: little, snapshots are taken early; 2: full, documents are refused unless a majority has space.")
 	m.forwarded = counter("forwarded_requests_total", "Requests that this node has sent on to the leader.")
 	m.mismatch = counter("state_hash_mismatch_total", "Comparisons in which another node had a different state.")
 	m.batch = histogram("raft_batch_commands", "Commands in one log entry.", prometheus.ExponentialBuckets(1, 2, 13))

@@ -48,7 +48,7 @@ type MemberStatus struct {
 	StateHash    string `json:"state_hash"` // of AppliedIndex
 	Version      string `json:"version"`
 	DiskFree     uint64 `json:"disk_free"` // bytes for its data directory; 0 if not known
-	DiskFull     bool   `json:"disk_full"` // documents are refused
+	DiskFull     bool   `json:"disk_full"` // documents are refused unless a majority has space
 	Insecure     bool   `json:"insecure"`  // see [Config]
 }
 

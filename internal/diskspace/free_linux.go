@@ -2,6 +2,7 @@
 package diskspace
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"syscall"
@@ -9,11 +10,18 @@ import (
 
 // Free returns how many bytes this user can still write to the file system of dir.
 func Free(dir string) (uint64, error) {
+	v, err := Measure(dir)
+	return v.Bytes.Free, err
+}
+
+// Measure returns the capacity of the file system of dir.
+func Measure(dir string) (Volume, error) {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(dir, &s); err != nil {
-		return 0, os.NewSyscallError("statfs", err)
+		return Volume{}, os.NewSyscallError("statfs", err)
 	}
-	return s.Bavail * uint64(s.Bsize), nil // not negative
+	block := uint64(cmp.Or(s.Frsize, s.Bsize)) // Bsize is the preferred size of a transfer, which can be larger
+	return Volume{Bytes: Amount{s.Blocks * block, s.Bavail * block}, Inodes: Amount{s.Files, s.Ffree}}, nil
 }
 
 // Allocate reserves space in the file system for the first size bytes of f. The

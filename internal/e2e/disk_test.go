@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -153,6 +154,41 @@ func TestDisksFull(t *testing.T) {
 	w.check(t, c)
 	load.Stop()
 	c.checkAnswers(t, load.Recorder.Ops())
+}
+
+// A full leader or follower stops no document, also when they use up its reserve, and it catches up when space is back.
+func TestOneDiskFull(t *testing.T) {
+	testutil.Long(t)
+	for _, role := range []string{"leader", "follower"} {
+		t.Run(role, func(t *testing.T) {
+			dirs := map[string]string{"n1": testutil.Volume(t, diskSize), "n2": testutil.Volume(t, diskSize), "n3": testutil.Volume(t, diskSize)}
+			c := Setup{Nodes: 3, Args: func(id string) []string { return []string{"--data-dir", filepath.Join(dirs[id], "data")} }}.Start(t)
+			leader := c.Leader(t)
+			full := c.All[slices.IndexFunc(c.All, func(n *Node) bool { return (n == leader) == (role == "leader") })]
+			foreign := filepath.Join(dirs[full.ID], "foreign")
+			if err := os.Mkdir(foreign, 0o700); err != nil {
+				t.Fatal(err)
+			}
+			w, files := startWriters(t, c), 0
+			testutil.WaitFor(t, 2*time.Minute, func() bool { // another program takes whatever the node frees
+				files++
+				testutil.Fill(t, filepath.Join(foreign, fmt.Sprint(files)))
+				return w.refused.Load() > 0 || w.stored.Load()*documentSize > 64<<20
+			})
+			w.stop()
+			if refused := w.refused.Load(); refused > 0 {
+				t.Fatalf("%d documents were refused", refused)
+			}
+			t.Logf("the full node has halted: %t", full.ended())
+			if err := os.RemoveAll(foreign); err != nil {
+				t.Fatal(err)
+			}
+			supervise(t, c)
+			c.WaitServing(t)
+			w.check(t, c)
+			c.sameState(t)
+		})
+	}
 }
 
 // checkAnswers checks a history without the log, which the nodes delete here to make room.

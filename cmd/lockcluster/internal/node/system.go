@@ -175,7 +175,7 @@ func (m membership) status(ctx context.Context, local bool) (lockcluster.Cluster
 			GRPCAddr: member.GRPCAddr, HTTPAddr: member.HTTPAddr, RESPAddr: member.RESPAddr, Version: member.Version,
 		}
 		if member.DiskFull {
-			ms.Problem = fmt.Sprintf("its disk has %d MB left: documents are refused", member.DiskFree>>20)
+			ms.Problem = fmt.Sprintf("its disk has %d MB left: documents are refused unless a majority has space", member.DiskFree>>20)
 		}
 		if !member.Reachable {
 			ms.Role = ""
