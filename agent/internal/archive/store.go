@@ -23,13 +23,12 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockcluster/lockcluster/agent/internal/space"
 	"github.com/lockcluster/lockcluster/agent/internal/workdir"
-	"github.com/lockcluster/lockcluster/internal/diskspace"
 )
 
 const (
 	grace      = time.Minute // Keep spares blobs that were stored or looked up this recently
-	reserve    = 64 << 20    // bytes that the store leaves free on its disk, for Atlantis and Terraform
 	bufferSize = 256 << 10
 )
 
@@ -275,8 +274,8 @@ type quotaWriter struct {
 }
 
 func (q *quotaWriter) Write(p []byte) (int, error) {
-	if free, err := diskspace.Free(q.store.root.Name()); err == nil && free < reserve+uint64(len(p)) {
-		return 0, fmt.Errorf("%w: less than %d MiB would be left on the disk of %s", ErrFull, reserve>>20, q.store.dataDir)
+	if err := space.AdmitCopy(q.store.root.Name(), uint64(q.store.Used()), uint64(len(p))); err != nil {
+		return 0, fmt.Errorf("%w: %w", ErrFull, err)
 	}
 	if err := q.charge(int64(len(p))); err != nil {
 		return 0, err
