@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
+	"github.com/lockcluster/lockcluster/agent/internal/space"
 	"github.com/lockcluster/lockcluster/rpc/client"
 )
 
@@ -31,7 +32,7 @@ func NewAdmin(c *client.Client, namespace string) Admin {
 // Replica is a running agent. The JSON names are those that "lockcluster replicas list" prints.
 type Replica struct {
 	Name            string    `json:"name"`
-	State           string    `json:"state"` // ready, drained or stopping
+	State           string    `json:"state"` // ready, disk-low, disk-full, drained or stopping
 	Pulls           int       `json:"pulls"`
 	Address         string    `json:"address"`
 	DataDir         string    `json:"data_dir"` // plans are carried only between equal paths
@@ -44,15 +45,24 @@ func (a Admin) Replicas(ctx context.Context) ([]Replica, error) {
 	v, err := a.store.View(ctx)
 	replicas, load := []Replica{}, v.Load()
 	for _, name := range slices.Sorted(maps.Keys(v.Replicas)) {
-		r, state := v.Replicas[name], "ready"
-		if r.Stopping {
-			state = "stopping"
-		} else if v.Drained[name] {
-			state = "drained"
-		}
-		replicas = append(replicas, Replica{name, state, load[name], r.Address, r.Paths, r.Version, r.Started})
+		r := v.Replicas[name]
+		replicas = append(replicas, Replica{name, replicaState(v, name), load[name], r.Address, r.Paths, r.Version, r.Started})
 	}
 	return replicas, err
+}
+
+func replicaState(v *ledger.View, name string) string {
+	switch r := v.Replicas[name]; {
+	case r.Stopping:
+		return "stopping"
+	case v.Drained[name]:
+		return "drained"
+	case r.Shortage == space.Full:
+		return "disk-full"
+	case r.Shortage == space.Low:
+		return "disk-low"
+	}
+	return "ready"
 }
 
 // Drain makes a replica hand over its pull requests and take no more, also after a restart, and waits until it has none.
@@ -64,8 +74,9 @@ func (a Admin) Drain(ctx context.Context, name string) error {
 	if _, ok := v.Replicas[name]; !ok {
 		return noReplica(name)
 	}
-	if !slices.ContainsFunc(v.Available(), func(other string) bool { return other != name && !v.Drained[other] }) {
-		return fmt.Errorf("%w: no other replica can take the pull requests of %s: start one first", lockcluster.ErrRefused, name)
+	v.Drained[name] = true
+	if !slices.ContainsFunc(v.Available(), func(other string) bool { return !v.Drained[other] && v.Replicas[other].Shortage != space.Full }) {
+		return fmt.Errorf("%w: no other replica can take the pull requests of %s: start one first, or free space on its disk", lockcluster.ErrRefused, name)
 	}
 	if err := a.store.SetDrained(ctx, name, true); err != nil {
 		return err
@@ -325,7 +336,7 @@ func (a Admin) Move(ctx context.Context, pull, to string) (string, error) {
 	if _, ok := v.Replicas[to]; !ok {
 		return "", noReplica(to)
 	} else if !slices.Contains(v.Available(), to) {
-		return "", fmt.Errorf("%w: replica %s is drained or stopping", lockcluster.ErrRefused, to)
+		return "", fmt.Errorf("%w: replica %s is %s: choose another", lockcluster.ErrRefused, to, replicaState(v, to))
 	}
 	if err := a.store.Order(ctx, id, ledger.OrderMove, to); err != nil {
 		return "", err

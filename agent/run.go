@@ -131,6 +131,7 @@ func (r *replica) start(ctx, alive context.Context, store *ledger.Store, disk *c
 	if err := r.enroll(ctx, store); err != nil {
 		return err
 	}
+	r.watchSpace(alive)
 	r.settings.VCS.URL = cmp.Or(r.settings.VCS.URL, r.defaultURL())
 	r.manager = owner.New(owner.Config{
 		Store: store, Mirror: mirror, Self: self, Grace: r.Grace, Disk: disk, Settings: r.settings, Metrics: owner.NewMetrics(r.registry), Log: r.Log,

@@ -17,6 +17,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/forge"
+	"github.com/lockcluster/lockcluster/agent/internal/space"
 	"github.com/lockcluster/lockcluster/agent/internal/workdir"
 	"github.com/lockcluster/lockcluster/compat"
 )
@@ -88,6 +89,8 @@ type Replica struct {
 	Stopping   bool      `json:",omitempty"`
 	Level      int       `json:",omitempty"`
 	KeepClosed bool      `json:",omitempty"` // see [View.ReleasesClosed]
+
+	Shortage space.Shortage `json:",omitempty"` // of disk space
 }
 
 // Levels of the protocol between agents. An agent consumes unknown orders and erases unknown fields of a state, so

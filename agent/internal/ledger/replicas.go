@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/agent/internal/space"
 )
 
 // ErrRival means that a running replica has this one's name or data directory.
@@ -88,6 +89,13 @@ func (r *Registration) Renew(ctx context.Context, change func(*Replica)) error {
 		put.TTL = r.grace
 		return put
 	})
+}
+
+// SetShortage changes the record, which the next renewal stores.
+func (r *Registration) SetShortage(s space.Shortage) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.self.Shortage = s
 }
 
 // Remove deletes the record, so that other replicas take over without waiting for the grace period.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockcluster/lockcluster"
+	"github.com/lockcluster/lockcluster/agent/internal/space"
 	"github.com/lockcluster/lockcluster/rpc/client"
 )
 
@@ -117,12 +118,17 @@ func (v *View) OwnerOf(id PullID) (Replica, bool) {
 }
 
 // Available returns the sorted names of the replicas that take pull requests. Drained replicas do if no other can.
+// Disk space only narrows that choice: an older agent ignores it, and each would otherwise wait for the other's claim.
 func (v *View) Available() []string {
 	running := slices.DeleteFunc(slices.Sorted(maps.Keys(v.Replicas)), func(name string) bool { return v.Replicas[name].Stopping })
 	if rest := slices.DeleteFunc(slices.Clone(running), func(name string) bool { return v.Drained[name] }); len(rest) > 0 {
-		return rest
+		running = rest
 	}
-	return running
+	least := space.Full
+	for _, name := range running {
+		least = min(least, v.Replicas[name].Shortage)
+	}
+	return slices.DeleteFunc(running, func(name string) bool { return v.Replicas[name].Shortage > least })
 }
 
 // Load returns the number of pull requests of each replica.

@@ -95,7 +95,7 @@ func (p *pull) perform(ctx context.Context, effect rules.Effect) (_ rules.Event,
 			p.log.Warn("could not mark the files: a restart will plan again", "error", err)
 		}
 	case rules.RemoveFiles:
-		err = p.m.Disk.Remove(p.id.Repo, p.id.Number)
+		err = p.removeFiles(ctx)
 	case rules.Restore:
 		return rules.Restored{Status: e.Status, Err: p.restore(ctx)}, ctx.Err()
 	case rules.Repair:

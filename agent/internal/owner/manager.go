@@ -17,6 +17,7 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/child"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/rules"
+	"github.com/lockcluster/lockcluster/agent/internal/space"
 	"github.com/lockcluster/lockcluster/agent/internal/vcs"
 )
 
@@ -202,7 +203,8 @@ func (m *Manager) share(v *ledger.View, before map[ledger.PullID]time.Time) (min
 	return mine, orphaned
 }
 
-// sweep deletes the files of pull requests that were closed under another owner. Files that no agent has marked stay.
+// sweep deletes the files of pull requests that were closed under another owner, and during a shortage of all that
+// have another owner. Files that no agent has marked stay.
 func (m *Manager) sweep(ctx context.Context) {
 	stored, err := m.Disk.Pulls()
 	v, viewErr := m.Store.View(ctx)
@@ -211,7 +213,9 @@ func (m *Manager) sweep(ctx context.Context) {
 	}
 	open := map[child.Pull]bool{}
 	for id := range v.Owners {
-		open[child.Pull{Repo: id.Repo, Number: id.Number}] = true
+		if owner, owned := v.OwnerOf(id); !owned || owner.Boot == m.Self.Boot || v.Replicas[m.Self.Name].Shortage == space.None {
+			open[child.Pull{Repo: id.Repo, Number: id.Number}] = true
+		}
 	}
 	for _, p := range m.all() {
 		open[child.Pull{Repo: p.id.Repo, Number: p.id.Number}] = true

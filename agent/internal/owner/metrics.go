@@ -48,6 +48,9 @@ func (m *Metrics) observe(manager *Manager) {
 	}
 	gauge("pulls", "Pull requests that this replica owns.", func(v *ledger.View) int { return v.Load()[manager.Self.Name] })
 	gauge("archive_bytes", "Size of the plan archives on this replica.", func(*ledger.View) int { return int(manager.Carrier.Used()) })
+	gauge("disk_shortage", "Space in the data and plan directories. 0: enough; 1: little; 2: full or not writable.", func(v *ledger.View) int {
+		return int(v.Replicas[manager.Self.Name].Shortage)
+	})
 	gauge("unexplained_command_seconds", "Longest time for which a command has shown no sign of life, without proof of its end.", func(*ledger.View) (n int) {
 		manager.atlantis.record(func(c *rules.Census) { n = int(c.Unexplained().Seconds()) })
 		return n

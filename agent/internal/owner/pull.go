@@ -17,6 +17,7 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/front"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/rules"
+	"github.com/lockcluster/lockcluster/agent/internal/space"
 	"github.com/lockcluster/lockcluster/compat"
 )
 
@@ -156,11 +157,12 @@ func (p *pull) look(ctx context.Context) (rules.Tick, error) {
 			}
 		}
 		for _, r := range v.Replicas {
-			if r.Boot != self.Boot && r.Paths == self.Paths && !r.Stopping {
+			if r.Boot != self.Boot && r.Paths == self.Paths && !r.Stopping && (r.Shortage == space.None || r.Boot == p.rules.State.Seal.Holder) {
 				t.Holders = append(t.Holders, r.Boot)
 			}
 		}
-		t.Draining = p.m.Stopping() || v.Drained[self.Name] && len(available) > 0 && !slices.Contains(available, self.Name)
+		t.Draining = p.m.Stopping() || v.Drained[self.Name] && len(available) > 0 && !slices.Contains(available, self.Name) ||
+			p.needsSpace(p.m.avoidable(v), t.Inbox)
 	})
 	slices.Sort(t.Holders)
 	for i, e := range t.Inbox {

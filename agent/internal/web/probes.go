@@ -25,7 +25,7 @@ func (h *Handler) ready(w http.ResponseWriter) {
 	case !h.Manager.Responsive():
 		answer.Reason = "Atlantis does not respond"
 	case !h.Manager.Mirror.Current() || !registered:
-		answer.Reason = "the lock cluster is unreachable, has no quorum or rejects the token: see the log"
+		answer.Reason = "the lock cluster is unreachable, has no quorum or disk space, or rejects the token: see the log"
 	}
 	w.Header().Set("Content-Type", "application/json")
 	if answer.Reason != "" {
