@@ -1,0 +1,39 @@
+package agent_test
+
+import (
+	"testing"
+
+	"github.com/lockcluster/lockcluster/internal/atlantistest"
+	"github.com/lockcluster/lockcluster/internal/testutil"
+)
+
+// A pull request that moves between every two commands gets the same comments, checks, applies and merges as from Atlantis alone.
+func TestDifferential(t *testing.T) {
+	testutil.Long(t)
+	t.Parallel()
+	t.Run("commands", func(t *testing.T) {
+		t.Parallel()
+		differ(t, setup{opts: atlantistest.Options{StandIn: true}, flags: []string{"--enable-policy-checks", "--allow-commands=all"}}, commandScenarios...)
+	})
+	t.Run("merge-checkout", func(t *testing.T) {
+		t.Parallel()
+		differ(t, setup{opts: atlantistest.Options{StandIn: true}, flags: []string{"--checkout-strategy=merge"}}, mergeCheckout)
+	})
+	t.Run("terraform", func(t *testing.T) {
+		t.Parallel()
+		if atlantistest.New(t, atlantistest.Options{}).StandIn() {
+			t.Skip("WORKSPACES, IMPORT, STATE AND PROVIDERS WERE NOT COMPARED: they need terraform in PATH")
+		}
+		env := append(atlantistest.ProviderMirror(t, t.TempDir()), "OWN_CACHE=$DISK/providers")
+		differ(t, setup{flags: []string{"--allow-commands=all"}, env: env}, terraformScenarios...)
+	})
+}
+
+// lifecycle works on every forge.
+var lifecycle = scenario{name: "lifecycle", steps: []step{
+	opens(edits("v1", "a"), "Ran Plan", "planned: a@v1"),
+	discards("**discarded**", "locks: []"),
+	says("atlantis plan", "planned: a@v1"),
+	says("atlantis apply", "Apply complete!", "applied: a@v1"),
+	closes("Locks and plans deleted", "locks: []"),
+}}
