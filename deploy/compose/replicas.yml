@@ -3,6 +3,7 @@
 #
 # Set in the environment or in .env, if need be:
 #   ATLANTIS_IMAGE   needs sh, curl and a user "atlantis"   (ghcr.io/runatlantis/atlantis:v0.47.1)
+#                    Tested version. Upstream lists security fixes in v0.49 and v0.50: see docs/ATLANTIS-VERSIONS.md.
 #   PROXY_IMAGE      HAProxy                                (haproxy:2.6-alpine)
 #   PROXY_PORT       the published port                     (4141)
 #   DATA_DIR         Atlantis's data directory              (/home/atlantis/.atlantis)

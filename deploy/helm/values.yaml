@@ -65,6 +65,7 @@ atlantis:
   replicas: 2
   image:
     repository: ghcr.io/runatlantis/atlantis
+    # Tested version. Upstream lists security fixes in v0.49 and v0.50: see docs/ATLANTIS-VERSIONS.md.
     tag: v0.47.1
     pullPolicy: IfNotPresent
   # A Secret with the agents' token under "token". Empty: the chart creates one, once.

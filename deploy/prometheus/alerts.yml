@@ -234,7 +234,7 @@ groups:
           description: Fix the cause in the agents' logs, then redeliver the failed webhooks in the forge.
 
       - alert: WebhooksNotDelivered
-        expr: sum by (outcome) (increase(lockcluster_agent_events_total{outcome=~"expired|unreadable|unknown"}[15m])) > 0
+        expr: sum by (outcome) (increase(lockcluster_agent_events_total{outcome=~"expired|unreadable|unknown|rejected"}[15m])) > 0
         for: 0s
         labels:
           severity: warning

@@ -2,6 +2,7 @@ module github.com/lockcluster/lockcluster/tools/atlantis
 
 go 1.26.5
 
+// Tested version. Upstream lists security fixes in v0.49 and v0.50: see docs/ATLANTIS-VERSIONS.md.
 tool github.com/runatlantis/atlantis
 
 require (

@@ -32,6 +32,7 @@ func TestSettingsDefaults(t *testing.T) {
 	})
 	check(t, err)
 	want := Settings{DataDir: "/home/a/.atlantis", Executable: "atlantis", Forges: forge.Accounts{GitHub: &forge.Account{BaseURL: "github.com"}}}
+	want.Identity = map[string]string{}
 	want.VCS = vcs.Config{StatusName: "atlantis", Accounts: []vcs.Account{{Forge: forge.GitHub, Address: "github.com", App: vcs.App{ID: 7}}}}
 	if !reflect.DeepEqual(got, want) {
 		t.Fatalf("got %+v, want %+v", got, want)
@@ -52,7 +53,7 @@ func TestSettingsPrecedence(t *testing.T) {
 			})
 		check(t, err)
 		want := Settings{
-			Port: 4, DataDir: "/file", PlanDir: "/plans", Executable: "env", APISecret: "12345678901",
+			Port: 4, DataDir: "/file", PlanDir: "/plans", Executable: "env", APISecret: "12345678901", Identity: map[string]string{"executable-name": "env"},
 			WebUser: "atlantis", WebPassword: "atlantis", MergeCheckout: true,
 			Forges: forge.Accounts{
 				GitLab: &forge.Account{User: "bot", Secret: "s=1", BaseURL: "gitlab.com"},

@@ -33,7 +33,7 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		copyFailures: counter("plan_copy_failures_total", "Failed attempts to copy the plans of a pull request to another replica."),
 		replans:      counter("replans_total", "Commands that the agent issued by itself."),
 	}
-	for _, outcome := range []rules.Outcome{rules.Delivered, rules.Refused, rules.Expired, rules.Unreadable, rules.Unknown, rules.Dropped} {
+	for _, outcome := range []rules.Outcome{rules.Delivered, rules.Refused, rules.Expired, rules.Unreadable, rules.Unknown, rules.Dropped, rules.Rejected, rules.Forbidden} {
 		m.events.WithLabelValues(string(outcome))
 	}
 	return m
