@@ -244,6 +244,7 @@ func TestRestoredBackupNeedsAPlanByAPerson(t *testing.T) {
 	f.await(pull, "a", agent.StateReady)
 
 	f.run("cluster", "snapshot", "restore", backup, "--yes")
+	pull.ExpectNotice(textRestored)
 	pull.Comment("atlantis apply -d a").ExpectNotice(textApplyRefused, "atlantis plan")
 	f.await(pull, "a", agent.StateNeedsPlan)
 	f.ExpectApplied(pull.Change("a"))

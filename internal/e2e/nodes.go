@@ -357,6 +357,9 @@ func (n *Node) ended() bool {
 	}
 }
 
+// DataDir returns the node's data directory.
+func (n *Node) DataDir() string { return n.dir }
+
 // Kill ends the process with SIGKILL and waits until it is gone.
 func (n *Node) Kill() {
 	n.Signal(syscall.SIGKILL)

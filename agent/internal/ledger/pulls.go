@@ -43,7 +43,7 @@ func (s *Store) State(ctx context.Context, id PullID) (State, error) {
 	if doc == nil {
 		return State{}, err
 	}
-	state, err := decode[State](doc)
+	state, err := decodeState(doc)
 	state.revision = doc.Revision
 	return state, err
 }
@@ -61,7 +61,7 @@ func (s *Store) States(ctx context.Context) (states map[PullID]State, unreadable
 		if !ok {
 			continue
 		}
-		if state, err := decode[State](&docs[i]); err == nil {
+		if state, err := decodeState(&docs[i]); err == nil {
 			states[id] = state
 		} else {
 			unreadable = append(unreadable, id)

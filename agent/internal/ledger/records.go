@@ -203,6 +203,9 @@ type State struct {
 	LabelPriority    lockcluster.Priority `json:",omitempty"`
 	OperatorPriority lockcluster.Priority `json:",omitempty"`
 
+	// Rewound is set from a recovery or restore until the next takeover. All else may then be outdated.
+	Rewound Rewind `json:",omitempty"`
+
 	revision uint64
 	history  history
 }

@@ -67,6 +67,8 @@ func (p *pull) perform(ctx context.Context, effect rules.Effect) (_ rules.Event,
 		return p.join(ctx, e.Wait)
 	case rules.Leave:
 		err = p.leave(ctx, e.Ticket)
+	case rules.LeaveQueues:
+		err = store.LeaveQueues(ctx, fence, p.id)
 	case rules.Release:
 		_, err = store.Write(ctx, fence, lockcluster.Release{Namespace: store.Namespace, Text: e.Lock.Key.Text(), Guard: lockcluster.Guard{Token: e.Lock.Token}})
 	case rules.ReleaseClosed:

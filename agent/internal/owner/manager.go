@@ -123,6 +123,7 @@ func (m *Manager) reconcile(ctx context.Context, v *ledger.View, tasks *sync.Wai
 			tasks.Go(func() {
 				defer close(p.done)
 				p.run(owned)
+				p.reclaim(ctx)
 				p.reportOpenChecks(ctx)
 			})
 		}

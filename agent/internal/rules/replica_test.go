@@ -262,6 +262,8 @@ func (o *ownership) perform(effect rules.Effect) rules.Event {
 		return rules.Joined{Wait: e.Wait, Result: w.join(p, o.State.Queue.Waits[e.Wait].Keys[0].Path)}
 	case rules.Leave:
 		w.tickets = slices.DeleteFunc(w.tickets, func(t ticket) bool { return t.number == e.Ticket })
+	case rules.LeaveQueues:
+		w.tickets = slices.DeleteFunc(w.tickets, func(t ticket) bool { return t.pull == p })
 	case rules.Release:
 		w.release(p, e.Lock.Key.Path)
 	case rules.HandOver:

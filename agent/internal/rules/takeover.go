@@ -28,6 +28,8 @@ func (e Inspected) apply(p *Pull) {
 		p.suspect(CheckApply)
 	}
 	switch mark, ended := MarkOf(s, e.Status.Status), s.Generation != "" && len(s.Running) == 0; {
+	case s.Rewound != "":
+		p.rewind(e.Status)
 	case ended && e.Marked == mark:
 		p.keepFiles()
 	case ended && s.Seal.Mark == mark:
