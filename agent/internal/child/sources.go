@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/lockcluster/lockcluster/internal/userfile"
 )
 
 const (
@@ -117,6 +119,9 @@ func readConfig(path string) (map[string]string, error) {
 	}
 	var doc map[string]any
 	if err := unmarshal(data, &doc); err != nil {
+		if line, advice := userfile.Invisible(data, func(b []byte) error { return unmarshal(b, &doc) }); line > 0 {
+			return nil, fmt.Errorf("invalid syntax in line %d: %s", line, advice)
+		}
 		// The parser's message may quote the file.
 		if line := regexp.MustCompile(`line \d+`).FindString(err.Error()); line != "" {
 			return nil, fmt.Errorf("invalid syntax in %s", line)

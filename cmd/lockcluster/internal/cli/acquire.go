@@ -56,7 +56,12 @@ the TTL, and one without --ttl removes it.`,
 		Example: `  lockcluster locks acquire acme/infra/./default/ --pull 7 --user ann
   lockcluster locks acquire acme/infra/./default/ --pull 8 --wait --timeout 10m --priority high
   lockcluster locks acquire group/sub/infra/net/default/ --repo group/sub/infra --owner ci-42 --ttl 10m`,
-		Args: args(1, lockcluster.BatchSizeMax),
+		Args: func(cmd *cobra.Command, words []string) error {
+			if n := len(words) + len(f.batch); n > lockcluster.BatchSizeMax {
+				return usagef("too many keys for one atomic request: got %d, and the limit is %d: split them over several commands", n, lockcluster.BatchSizeMax)
+			}
+			return args(1, lockcluster.BatchSizeMax)(cmd, words)
+		},
 		RunE: a.withClient(&f.client, func(ctx context.Context, c *connection, words []string) error {
 			locks, err := f.requests(a.Err, append(words, f.batch...))
 			if err != nil {

@@ -19,6 +19,8 @@ func args(least, most int) cobra.PositionalArgs {
 		switch {
 		case len(words) < least:
 			return usagef("%s is missing\nusage: %s", strings.Fields(cmd.Use)[len(words)+1], cmd.UseLine())
+		case len(words) > most && strings.Contains(cmd.Use, "..."):
+			return usagef("too many arguments: got %d, and the limit is %d: split them over several commands", len(words), most)
 		case len(words) > most:
 			return usagef("unexpected %q\nusage: %s", words[most], cmd.UseLine())
 		}

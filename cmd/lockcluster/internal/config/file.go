@@ -38,6 +38,18 @@ func readFile(path string) (*file, error) {
 	if err != nil {
 		return nil, userfile.Error(path, err, "")
 	}
+	read := parseFile(path, text)
+	if len(read.problems) == 0 || len(text) > bridge.FileSizeMax {
+		return read, nil
+	}
+	if line, advice := userfile.Invisible(text, func(b []byte) error { return parseFile(path, b).problems }); line > 0 {
+		read.problems = slices.Insert(read.problems, 0, &bridge.Problem{Place: bridge.Place{File: path, Line: line}, Text: advice})
+	}
+	return read, nil
+}
+
+func parseFile(path string, text []byte) *file {
+	var err error
 	read := &file{path: path, node: values{}, lines: map[string]int{}}
 	read.cluster, err = bridge.Load(text, path, func(key, value *yaml.Node) { read.key("", key, value) })
 	var wrong bridge.Problems
@@ -45,7 +57,7 @@ func readFile(path string) (*file, error) {
 		read.problems = append(read.problems, wrong...)
 	}
 	slices.SortStableFunc(read.problems, func(a, b *bridge.Problem) int { return a.Line - b.Line })
-	return read, nil
+	return read
 }
 
 // report notes what is wrong at a place of the file, about the key name if that
