@@ -1,18 +1,21 @@
 package child
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
+	"time"
+
+	"github.com/lockcluster/lockcluster/internal/proctree"
 )
 
 // Launch describes how to start Atlantis.
@@ -23,28 +26,26 @@ type Launch struct {
 	RedisAddr        string
 	RedisPassword    string
 	Disk             *Disk
+	// StopTimeout is how long a step may outlive Atlantis or the agent; 0 for no limit.
+	StopTimeout time.Duration
 }
 
 // Process is a running Atlantis with its descendants.
 type Process struct {
-	cmd    *exec.Cmd
+	cmd    *exec.Cmd // only its description: the keeper starts it
+	tree   *proctree.Tree
 	port   int
-	clones []string // see clonePrefixes
-	// listener is Atlantis, once it listens (Linux only). cmd may be a wrapper that stays its parent.
-	listener atomic.Pointer[os.Process]
-	killing  atomic.Bool
-	err      error // set before exited is closed
-	exited   chan struct{}
-	orphaned chan struct{}
+	clones clones
+	// listener is Atlantis, once it listens (Linux only). The command may be a wrapper that stays its parent.
+	listener atomic.Pointer[proctree.Process]
 }
 
-// Start starts Atlantis on a free port, in a session and process group of its own. On Linux,
-// Atlantis is killed if the agent dies, and the agent adopts the processes that Atlantis leaves.
+// Start starts Atlantis on a free port, in a session of its own and under a [keeper].
 func Start(l Launch) (*Process, error) {
 	if len(l.Command) == 0 {
 		return nil, errors.New("start Atlantis: no command")
 	}
-	if err := becomeSupervisor(); err != nil {
+	if err := hideMemory(); err != nil {
 		return nil, fmt.Errorf("start Atlantis: %w", err)
 	}
 	locks, err := l.Disk.lockWork(context.Background())
@@ -62,12 +63,12 @@ func Start(l Launch) (*Process, error) {
 	}
 	// Shell scripts reuse the descriptors 3 to 9.
 	cmd.ExtraFiles = append(make([]*os.File, 7), locks...)
-	p := &Process{cmd: cmd, port: port, clones: clonePrefixes(l.Settings.DataDir), exited: make(chan struct{}), orphaned: make(chan struct{})}
-	started := make(chan error)
-	go p.run(started)
-	if err := <-started; err != nil {
+	tree, err := proctree.Start(cmd, proctree.Session, keeperName, l.keeperArgs(port)...)
+	if err != nil {
 		return nil, fmt.Errorf("start Atlantis: %w", err)
 	}
+	p := &Process{cmd: cmd, tree: tree, port: port, clones: clonePrefixes(l.Settings.DataDir)}
+	go p.search()
 	return p, nil
 }
 
@@ -90,7 +91,6 @@ func (l Launch) command(port int) (*exec.Cmd, error) {
 	cmd.Env = slices.DeleteFunc(slices.Clone(l.Environ), func(entry string) bool { return strings.HasPrefix(entry, "LOCKCLUSTER_") })
 	cmd.Env = append(cmd.Env, variable("redis-password")+"="+l.RedisPassword)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = processAttributes()
 	return cmd, nil
 }
 
@@ -103,61 +103,46 @@ func freePort() (int, error) {
 	return l.Addr().(*net.TCPAddr).Port, l.Close()
 }
 
-func (p *Process) run(started chan<- error) {
-	// Linux sends the parent-death signal when the thread that started the child exits.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	err := p.start()
-	started <- err
-	if err != nil {
-		return
+// search looks for the listener until the command exits.
+func (p *Process) search() {
+	for proctree.Exact() && !p.Visible() {
+		select {
+		case <-p.Exited():
+			return
+		case <-time.After(2 * pollInterval):
+			p.listener.Store(findListener(p.tree.Members(), p.port))
+		}
 	}
-	waited := make(chan struct{})
-	go func() {
-		p.err = p.cmd.Wait()
-		close(waited)
-	}()
-	p.supervise(waited)
-	close(p.exited)
-	p.awaitOrphans()
-	close(p.orphaned)
 }
 
 // Addr returns Atlantis's address, 127.0.0.1:PORT.
 func (p *Process) Addr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(p.port)) }
 
-func (p *Process) atlantis() *os.Process {
-	if listener := p.listener.Load(); listener != nil {
-		return listener
+// PID returns the process ID of Atlantis, or that of its wrapper until Atlantis listens.
+func (p *Process) PID() int {
+	if atlantis := p.listener.Load(); atlantis != nil {
+		return atlantis.PID
 	}
-	return p.cmd.Process
+	return p.tree.Command().PID
 }
 
-// PID returns the process ID of Atlantis, or that of its wrapper until Atlantis listens.
-func (p *Process) PID() int { return p.atlantis().Pid }
-
-// Exited is closed when Atlantis has exited.
-func (p *Process) Exited() <-chan struct{} { return p.exited }
+// Exited is closed when Atlantis, or its wrapper, has exited.
+func (p *Process) Exited() <-chan struct{} { return p.tree.Exited() }
 
 // ExitError returns why Atlantis exited: nil for exit status 0, and while it runs.
-func (p *Process) ExitError() error {
-	select {
-	case <-p.exited:
-		return p.err
-	default:
-		return nil
+func (p *Process) ExitError() error { return p.tree.Err() }
+
+// Orphaned is closed when Atlantis and its steps have exited, and its daemons have been killed.
+func (p *Process) Orphaned() <-chan struct{} { return p.tree.Done() }
+
+// Terminate sends SIGTERM to Atlantis alone, which finishes its commands and exits. A wrapper might not forward it.
+func (p *Process) Terminate() {
+	if atlantis := cmp.Or(p.listener.Load(), findListener(p.tree.Members(), p.port)); atlantis != nil {
+		atlantis.Signal(syscall.SIGTERM)
+		return
 	}
+	p.tree.SignalCommand(syscall.SIGTERM)
 }
 
-// Orphaned is closed when Atlantis and all its descendants are gone. A daemon among them, such as
-// ssh-agent, delays this until [Process.KillAll].
-func (p *Process) Orphaned() <-chan struct{} { return p.orphaned }
-
-// Terminate sends SIGTERM to Atlantis alone, which finishes its commands and exits.
-func (p *Process) Terminate() { _ = p.atlantis().Signal(syscall.SIGTERM) }
-
-// KillAll kills Atlantis and its descendants. [Process.Orphaned] reports when they are gone.
-func (p *Process) KillAll() {
-	p.killing.Store(true) // awaitOrphans does the rest
-	_ = p.cmd.Process.Kill()
-}
+// KillAll kills Atlantis and its descendants, and waits until they are gone.
+func (p *Process) KillAll() { p.tree.Kill() }

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockcluster/lockcluster/internal/proctree"
 	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
@@ -129,7 +130,7 @@ func TestStartOverridesTheUsersSettings(t *testing.T) {
 		Settings: s, URL: "http://agent", RedisAddr: "127.0.0.1:7", RedisPassword: "hush", Disk: openDisk(t, s),
 	})
 	await(t, p.Orphaned())
-	if exit, ok := errors.AsType[*exec.ExitError](p.ExitError()); !ok || exit.ExitCode() != 3 {
+	if exit, ok := errors.AsType[proctree.ExitError](p.ExitError()); !ok || exit.ExitStatus() != 3 {
 		t.Errorf("ExitError: %v", p.ExitError())
 	}
 	args, _ := os.ReadFile(s.DataDir + "/args")
@@ -159,6 +160,10 @@ func TestOrphansFinishTheirWork(t *testing.T) {
 			step := readPID(t, dir+"/step")
 			p.Terminate()
 			await(t, p.Exited())
+			testutil.WaitFor(t, patience, func() bool { // the keeper has taken over the step's output
+				roots := p.tree.Roots()
+				return len(roots) > 0 && writesTo(roots[0].Process, pipesReadBy(proctree.Process{PID: roots[0].Parent}))
+			})
 			select {
 			case <-p.Orphaned():
 				t.Fatal("Orphaned is closed while a step runs")
@@ -174,10 +179,10 @@ func TestOrphansFinishTheirWork(t *testing.T) {
 }
 
 func TestOrphansAreReapedWhileAtlantisRuns(t *testing.T) {
-	_, dir := startStandIn(t, commands()["direct"], `sh -c '`+untilGo+`' >/dev/null 2>&1 &`)
+	p, dir := startStandIn(t, commands()["direct"], `sh -c '`+untilGo+`' >/dev/null 2>&1 &`)
 	step := readPID(t, dir+"/step")
 	testutil.WaitFor(t, patience, func() bool {
-		return slices.ContainsFunc(listProcs(), func(c proc) bool { return c.pid == step && c.parent == os.Getpid() })
+		return slices.ContainsFunc(p.tree.Roots(), func(c proctree.Status) bool { return c.PID == step })
 	})
 	writeFile(t, dir+"/go", "")
 	testutil.WaitFor(t, patience, func() bool { return !exists(step) })
@@ -214,9 +219,7 @@ func TestKilledAgent(t *testing.T) {
 			testutil.WaitFor(t, patience, func() bool { return readPID(t, s.DataDir+"/supervised") == atlantis })
 			check(t, agent.Process.Kill())
 			_ = agent.Wait()
-			testutil.WaitFor(t, patience/2, func() bool {
-				return !slices.ContainsFunc(listProcs(), func(c proc) bool { return c.pid == atlantis && !c.zombie })
-			})
+			testutil.WaitFor(t, patience/2, func() bool { return !exists(atlantis) })
 			expectRefusal(t, &workLock, s, "still in use by processes of an earlier Atlantis")
 			writeFile(t, s.DataDir+"/go", "")
 			openDisk(t, s)

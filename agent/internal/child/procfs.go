@@ -1,44 +1,19 @@
 package child
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
+
+	"github.com/lockcluster/lockcluster/internal/proctree"
 )
 
-// proc is a process as procfs shows it. Processes may exit at any time, so the functions in this
-// file skip what they cannot read.
-type proc struct {
-	pid, parent, session int
-	zombie               bool
-}
-
-func listProcs() []proc {
-	entries, _ := os.ReadDir("/proc")
-	var procs []proc
-	for _, entry := range entries {
-		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
-		}
-		// PID (NAME) STATE PARENT GROUP SESSION ...; NAME may contain anything.
-		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat")
-		fields := strings.SplitN(string(stat[bytes.LastIndexByte(stat, ')')+1:]), " ", 6)
-		if len(fields) < 6 {
-			continue
-		}
-		parent, _ := strconv.Atoi(fields[2])
-		session, _ := strconv.Atoi(fields[4])
-		procs = append(procs, proc{pid: pid, parent: parent, session: session, zombie: fields[1] == "Z"})
-	}
-	return procs
-}
+// Processes may exit at any time, so the functions in this file skip what they cannot read.
 
 // descriptor is an open file of a process.
 type descriptor struct {
@@ -47,8 +22,8 @@ type descriptor struct {
 	readable bool
 }
 
-func (c proc) descriptors() []descriptor {
-	dir := fmt.Sprintf("/proc/%d/fd/", c.pid)
+func descriptors(p proctree.Process) []descriptor {
+	dir := fmt.Sprintf("/proc/%d/fd/", p.PID)
 	entries, _ := os.ReadDir(dir)
 	var list []descriptor
 	for _, entry := range entries {
@@ -61,8 +36,8 @@ func (c proc) descriptors() []descriptor {
 	return list
 }
 
-// findListener returns the first process that listens on a TCP port, or 0.
-func findListener(procs []proc, port int) int {
+// findListener returns the first process that listens on a TCP port, or nil.
+func findListener(procs []proctree.Status, port int) *proctree.Process {
 	const listening = "0A"
 	var sockets []string
 	suffix := fmt.Sprintf(":%04X", port)
@@ -75,35 +50,50 @@ func findListener(procs []proc, port int) int {
 		}
 	}
 	for _, c := range procs {
-		if slices.ContainsFunc(c.descriptors(), func(d descriptor) bool { return slices.Contains(sockets, d.target) }) {
-			return c.pid
+		if slices.ContainsFunc(descriptors(c.Process), func(d descriptor) bool { return slices.Contains(sockets, d.target) }) {
+			return &c.Process
 		}
 	}
-	return 0
+	return nil
+}
+
+// pipes is a set of descriptor targets.
+type pipes map[string]bool
+
+func pipesReadBy(p proctree.Process) pipes {
+	read := pipes{}
+	for _, d := range descriptors(p) {
+		if d.readable && strings.HasPrefix(d.target, "pipe:") {
+			read[d.target] = true
+		}
+	}
+	return read
+}
+
+func writesTo(p proctree.Process, set pipes) bool {
+	return slices.ContainsFunc(descriptors(p), func(d descriptor) bool { return !d.readable && set[d.target] })
 }
 
 // drainPipes reopens the pipes that Atlantis was reading and discards what its orphans write to
 // them. Otherwise Terraform dies of SIGPIPE at its next output, and leaves an empty state file. A
-// write between Atlantis's death and this call still fails.
-func drainPipes(orphans []proc) {
-	// Pipes that still have a reader are left alone: those between orphans, and the agent's output.
-	read := map[string]bool{}
-	for _, fd := range []int{syscall.Stdout, syscall.Stderr} {
-		var stat syscall.Stat_t
-		if syscall.Fstat(fd, &stat) == nil {
-			read[fmt.Sprintf("pipe:[%d]", stat.Ino)] = true
-		}
+// write between Atlantis's death and this call still fails. The result shows which of those pipes have ended.
+func drainPipes(orphans []proctree.Status) map[string]*atomic.Bool {
+	// Pipes that still have a reader are left alone: those between orphans, and those inherited from the agent.
+	read := pipes{}
+	for _, d := range descriptors(proctree.Process{PID: os.Getpid()}) {
+		read[d.target] = read[d.target] || !d.readable
 	}
-	var pipes []descriptor
+	var ends []descriptor
 	for _, c := range orphans {
-		for _, d := range c.descriptors() {
+		for _, d := range descriptors(c.Process) {
 			if strings.HasPrefix(d.target, "pipe:") {
-				pipes = append(pipes, d)
+				ends = append(ends, d)
 				read[d.target] = read[d.target] || d.readable
 			}
 		}
 	}
-	for _, d := range pipes {
+	drained := map[string]*atomic.Bool{}
+	for _, d := range ends {
 		if read[d.target] {
 			continue
 		}
@@ -116,10 +106,13 @@ func drainPipes(orphans []proc) {
 			_ = f.Close() // the descriptor was reused
 			continue
 		}
-		read[d.target] = true
+		ended := new(atomic.Bool)
+		read[d.target], drained[d.target] = true, ended
 		go func() {
 			defer f.Close()
 			_, _ = io.Copy(io.Discard, f) // ends when the last writer exits
+			ended.Store(true)
 		}()
 	}
+	return drained
 }
