@@ -37,13 +37,13 @@ func (a *app) locksRunCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run KEY -- COMMAND [ARGUMENT...]",
 		Short: "Run a command while holding a lock",
-		Long: `run waits for the lock, runs the command, and releases the lock when the command's
-process group has exited. The command gets the fencing token in ` + fencingTokenEnv + `
+		Long: `run waits for the lock, runs the command, and releases the lock when the command and
+its descendants have exited. The command gets the fencing token in ` + fencingTokenEnv + `
 and the key in ` + lockKeyEnv + `. Signals are forwarded to it.
 
 If the lock is lost (a forced release, or no contact with the cluster for --ttl), the
-command gets SIGTERM, and the rest of its process group once the command has exited.
-The whole group gets SIGKILL after --kill-after.
+command gets SIGTERM, and its descendants once the command has exited.
+All get SIGKILL after --kill-after.
 
 The exit code is the command's, or 128 plus the signal that ended it. It is 3 if the lock
 was not acquired or was lost, and 127 or 126 if the command is missing or cannot start.

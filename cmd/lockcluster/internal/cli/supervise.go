@@ -7,10 +7,14 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
+	"sync"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockcluster/lockcluster/internal/proctree"
 )
 
 // Exit codes of a shell.
@@ -21,7 +25,22 @@ const (
 )
 
 // groupPoll is how often the processes that outlive a command are checked.
-const groupPoll = 20 * time.Millisecond
+const groupPoll = 100 * time.Millisecond
+
+// lingerNotice is how long processes may outlive a command before they are named.
+const lingerNotice = time.Second
+
+const runKeeper = "keeper-of-locks-run"
+
+func init() {
+	proctree.Keep(runKeeper, func(tree *proctree.Tree, abandoned <-chan struct{}, _ []string) {
+		proctree.Tie(-tree.Command().PID) // in case the keeper is killed
+		select {
+		case <-abandoned:
+		case <-tree.Done():
+		}
+	})
+}
 
 func cannotStart(err error) error {
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
@@ -30,8 +49,8 @@ func cannotStart(err error) error {
 	return &exitError{exitCannotStart, err}
 }
 
-// supervise runs cmd in a process group of its own until the whole group has exited, and returns cmd's exit code as an
-// error. It forwards signals to the group, and stops the group when lost is closed. ctx only prevents the start.
+// supervise runs cmd until all its descendants have exited, and returns cmd's exit code as an error. It forwards
+// signals to them, and stops them when lost is closed. ctx only prevents the start.
 func supervise(ctx context.Context, cmd *exec.Cmd, lost <-chan struct{}, killAfter time.Duration) error {
 	signals := make(chan os.Signal, 8)
 	notifyStop(signals)
@@ -42,34 +61,33 @@ func supervise(ctx context.Context, cmd *exec.Cmd, lost <-chan struct{}, killAft
 	if ctx.Err() != nil {
 		return errInterrupted
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	defer lendTerminal(cmd)()
+	placement, restoreTerminal := lendTerminal(cmd)
+	defer restoreTerminal()
 	// Another process of this job that uses the terminal must not stop the keep-alives. The command inherits
 	// this too, so a prompt without the terminal fails instead of stopping it with the lock held.
 	signal.Ignore(syscall.SIGTTIN, syscall.SIGTTOU)
-	release, err := startTied(cmd)
+	tree, err := proctree.Start(cmd, placement, runKeeper)
 	if err != nil {
 		return cannotStart(err)
 	}
-	defer release()
-	group, cmdExited, exited := -cmd.Process.Pid, make(chan struct{}, 1), make(chan error, 1)
-	go func() {
-		err := cmd.Wait()
-		cmdExited <- struct{}{}
-		awaitGroup(group)
-		exited <- err
-	}()
-	// SIGTERM reaches the group only after cmd has exited: Terraform needs its providers to stop cleanly.
-	termTarget, terminating := cmd.Process.Pid, false
+	group, exited := tree.Command().PID, tree.Exited()
+	var stop *relay // for later orphans: SIGTERM, or else the latest signal to stop
 	send := func(s syscall.Signal) {
-		target := group
-		if s == syscall.SIGTERM {
-			target, terminating = termTarget, true
+		r := &relay{tree: tree, signal: s}
+		switch {
+		case exited == nil:
+			r.toOrphans()
+		case s == syscall.SIGTERM: // the others get it after cmd has exited: Terraform needs its providers to stop cleanly
+			tree.SignalCommand(s)
+			tree.SignalGroup(group, syscall.SIGCONT)
+		default:
+			r.toGroup(group)
 		}
-		_ = syscall.Kill(target, s)
-		_ = syscall.Kill(group, syscall.SIGCONT) // a stopped process handles no signal
+		if s != syscall.SIGUSR1 && s != syscall.SIGUSR2 && (s == syscall.SIGTERM || stop == nil || stop.signal != syscall.SIGTERM) {
+			stop = r
+		}
 	}
-	var kill <-chan time.Time
+	var kill, poll, notice <-chan time.Time
 	for {
 		select {
 		case s := <-signals:
@@ -78,62 +96,63 @@ func supervise(ctx context.Context, cmd *exec.Cmd, lost <-chan struct{}, killAft
 		case <-lost:
 			send(syscall.SIGTERM)
 			lost, kill = nil, time.After(killAfter)
-		case <-cmdExited:
-			if termTarget = group; terminating {
-				send(syscall.SIGTERM)
+		case <-exited:
+			exited, poll, notice = nil, time.After(0), time.After(lingerNotice)
+		case <-poll:
+			poll = time.After(groupPoll)
+			if stop != nil {
+				stop.toOrphans()
+			}
+			if syscall.Kill(-group, 0) != nil {
+				restoreTerminal() // or Ctrl-C would reach no process
+			}
+		case <-notice:
+			for _, p := range slices.DeleteFunc(tree.Roots(), func(p proctree.Status) bool { return p.Group == group }) {
+				say(cmd.Stderr, "lockcluster: waiting for process %d (%s), which the command has left running\n", p.PID, visible(p.Name))
 			}
 		case <-kill:
-			_ = syscall.Kill(group, syscall.SIGKILL)
-		case err := <-exited:
-			return exitOf(err)
-		}
-	}
-}
-
-// awaitGroup returns when a process group is empty. It reaps the members that this process has adopted.
-func awaitGroup(group int) {
-	for syscall.Kill(group, 0) == nil {
-		if pid, _ := syscall.Wait4(group, nil, syscall.WNOHANG, nil); pid <= 0 {
-			time.Sleep(groupPoll)
+			tree.Kill()
+			return exitOf(tree.Err())
+		case <-tree.Done():
+			return exitOf(tree.Err())
 		}
 	}
 }
 
 func exitOf(err error) error {
-	exit, ok := errors.AsType[*exec.ExitError](err)
-	if !ok {
+	exit, ok := errors.AsType[proctree.ExitError](err)
+	switch {
+	case !ok:
 		return err
+	case exit.Signaled():
+		return silent(exitSignalBase + int(exit.Signal()))
 	}
-	if status, ok := exit.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-		return silent(exitSignalBase + int(status.Signal()))
-	}
-	return silent(exit.ExitCode())
+	return silent(exit.ExitStatus())
 }
 
 // lendTerminal makes cmd the foreground job if this process is that on its terminal. Then cmd can prompt, and gets each
 // Ctrl-C once. In a pipeline the terminal stays with the reader, which may be a pager. It also stays with a script that
 // has redirected the input, as for a background job. The returned function takes it back, and needs SIGTTOU to be ignored.
-func lendTerminal(cmd *exec.Cmd) (restore func()) {
+func lendTerminal(cmd *exec.Cmd) (placement proctree.Placement, restore func()) {
 	if out, ok := cmd.Stdout.(*os.File); !ok || isPipe(out) {
-		return func() {}
+		return proctree.Background, func() {}
 	}
 	own := syscall.Getpgrp()
 	if _, err := unix.IoctlGetInt(unix.Stdin, unix.TIOCGPGRP); err != nil && own != os.Getpid() {
-		return func() {}
+		return proctree.Background, func() {}
 	}
 	fd, err := unix.Open("/dev/tty", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return func() {}
+		return proctree.Background, func() {}
 	}
 	if foreground, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP); err != nil || foreground != own {
 		_ = unix.Close(fd)
-		return func() {}
+		return proctree.Background, func() {}
 	}
-	cmd.SysProcAttr.Foreground, cmd.SysProcAttr.Ctty = true, fd
-	return func() {
+	return proctree.Foreground, sync.OnceFunc(func() {
 		_ = unix.IoctlSetPointerInt(fd, unix.TIOCSPGRP, own)
 		_ = unix.Close(fd)
-	}
+	})
 }
 
 func isPipe(f *os.File) bool {
