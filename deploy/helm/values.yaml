@@ -81,6 +81,7 @@ atlantis:
   # HTTPS if Atlantis has --ssl-cert-file.
   scheme: HTTP
   storage:
+    # For clones, providers and plans. Their copies take at most half of it.
     size: 10Gi
     className: ""
   volumes: []

@@ -278,10 +278,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: n1}
             exp_annotations:
-              summary: The disk of node n1 is full, and the cluster refuses documents
+              summary: The disk of node n1 is full
               description: >-
-                Locks and releases go on from a reserve. Free space on the disk of the node's data directory: documents
-                are stored again within seconds.
+                Free space on the disk of the node's data directory. The node works from a reserve, and the cluster
+                refuses documents unless a majority has space.
       - eval_time: 11m
         alertname: DiskFull
         exp_alerts: []

@@ -183,6 +183,23 @@ tests:
               summary: The webhook inbox has not been empty for 15 minutes
               description: Run "lockcluster pulls list" to see which pull requests wait, and why.
 
+  - name: a replica's disk fills
+    interval: 1m
+    input_series:
+      - series: lockcluster_agent_disk_shortage{instance="a"}
+        values: 0 1x2 2x5
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: ReplicaDiskSpaceLow
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: ReplicaDiskSpaceLow
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: Agent a has little or no disk space
+              description: Plans go to other replicas if they have more. Free space, or enlarge the volume.
+
   - name: one copy fails, later all do
     interval: 1m
     input_series:

@@ -99,10 +99,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The disk of node {{ $labels.instance }} is full, and the cluster refuses documents
+          summary: The disk of node {{ $labels.instance }} is full
           description: >-
-            Locks and releases go on from a reserve. Free space on the disk of the node's data directory: documents
-            are stored again within seconds.
+            Free space on the disk of the node's data directory. The node works from a reserve, and the cluster
+            refuses documents unless a majority has space.
 
       # A disk that is slow for a moment catches up.
       - alert: AuditLogFailing
@@ -251,6 +251,15 @@ groups:
         annotations:
           summary: The webhook inbox has not been empty for 15 minutes
           description: Run "lockcluster pulls list" to see which pull requests wait, and why.
+
+      - alert: ReplicaDiskSpaceLow
+        expr: lockcluster_agent_disk_shortage > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Agent {{ $labels.instance }} has little or no disk space
+          description: Plans go to other replicas if they have more. Free space, or enlarge the volume.
 
       - alert: PlanCopiesFailing
         expr: increase(lockcluster_agent_plan_copy_failures_total[10m]) > 0
