@@ -89,7 +89,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer disk.Close()
 	limits := archive.Limits{MaxArchive: int64(r.ArchiveMiB) << 20, MaxTotal: int64(r.ArchivesMiB) << 20}
-	if r.archives, err = archive.Open(settings.DataDir, settings.PlanDir, limits, archive.WithCredentials(settings.CloneCredentials)); err != nil {
+	if r.archives, err = archive.Open(settings.DataDir, settings.PlanDir, limits, archive.WithCredentials(r.cloneCredentials)); err != nil {
 		return err
 	}
 	defer r.archives.Close()
@@ -194,6 +194,10 @@ func (r *replica) startAtlantis(ctx, alive context.Context) (version string, err
 		case <-time.After(startPoll):
 		}
 	}
+}
+
+func (r *replica) cloneCredentials(host string) (string, error) {
+	return r.manager.CloneCredentials(host)
 }
 
 func (r *replica) port() string { return strconv.Itoa(r.listener.Addr().(*net.TCPAddr).Port) }

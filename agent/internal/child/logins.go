@@ -5,6 +5,8 @@ import (
 	"net/url"
 	"os"
 	"strings"
+
+	"github.com/lockcluster/lockcluster/agent/internal/forge"
 )
 
 // login is what Atlantis puts into the clone URLs of one forge.
@@ -15,14 +17,8 @@ func cloneHost(base string) string {
 	if _, rest, ok := strings.Cut(base, "://"); ok {
 		base = rest
 	}
-	host, _, _ := strings.Cut(strings.ToLower(base), "/")
-	switch {
-	case host == "api.bitbucket.org":
-		return "bitbucket.org"
-	case strings.HasSuffix(host, ".visualstudio.com"):
-		return "dev.azure.com"
-	}
-	return host
+	host, _, _ := strings.Cut(base, "/")
+	return forge.Site(host)
 }
 
 // CloneCredentials returns the escaped USER:TOKEN that Atlantis puts into clone URLs at HOST or

@@ -21,7 +21,7 @@ const connectionsMax = 4096
 
 // Owners says which pull requests this replica may work on.
 type Owners interface {
-	// Owned returns nil unless this replica owns the pull request. An empty host matches any.
+	// Owned returns nil unless this replica owns the pull request. See [ledger.PullID.Among] for its host.
 	Owned(id ledger.PullID) Pull
 	// Queueing reports whether a plan that finds a lock held would wait for it.
 	Queueing(ctx context.Context) bool

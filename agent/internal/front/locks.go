@@ -43,7 +43,7 @@ func (k projectLock) get(ctx context.Context) (reply, error) {
 	if l == nil {
 		return replyNull, err
 	}
-	id, _ := ledger.PullOf(l.Owner)
+	id, _ := ledger.PullOfLock(l.Owner, l.Value)
 	p, err := k.pull(id)
 	if err == nil {
 		p.Seen().add(l.Key)
@@ -68,11 +68,12 @@ func (k projectLock) set(ctx context.Context, value []byte) error {
 	if req.Key.Text() != k.text {
 		return fmt.Errorf("the key names another lock than the value, which is for %q", req.Key.Text())
 	}
-	id, _ := ledger.PullOf(req.Owner)
+	id, _ := ledger.PullOfLock(req.Owner, req.Value)
 	p, err := k.pull(id)
 	if err != nil {
 		return err
 	}
+	req.Value = withStoredHost(req.Value, p, id)
 	defer p.Writing()()
 	p.Seen().add(req.Key)
 	if err := k.backlog.await(ctx, k.key()); err != nil {
@@ -87,7 +88,7 @@ func (k projectLock) set(ctx context.Context, value []byte) error {
 		}
 	}
 	if err == nil && res.Status.Done() {
-		k.pulls.setKept(id, k.text, lockcluster.Token{})
+		k.pulls.setKept(storedID(p, id), k.text, lockcluster.Token{})
 	}
 	return setError(&res, err)
 }
@@ -137,7 +138,7 @@ func (f *Front) releaseIfOwned(ctx context.Context, script []byte, key, pull str
 	if l == nil || l.Owner.ID != "" || l.Owner.Pull != number {
 		return replyNull, err
 	}
-	id, isPull := ledger.PullOf(l.Owner)
+	id, isPull := ledger.PullOfLock(l.Owner, l.Value)
 	p, err := f.pull(id)
 	if err != nil {
 		return nil, err
@@ -146,7 +147,7 @@ func (f *Front) releaseIfOwned(ctx context.Context, script []byte, key, pull str
 		req := lockcluster.Release{Namespace: f.Store.Namespace, Text: k.text, Guard: lockcluster.Guard{Token: l.Token}}
 		if isPull && !late { // after an error Atlantis does not take the lock again
 			req.Keep = compat.ReplanKeep
-			f.pulls.setKept(id, k.text, l.Token)
+			f.pulls.setKept(storedID(p, id), k.text, l.Token)
 		}
 		_, err := f.Store.Write(ctx, p.Fence(), req)
 		return err

@@ -26,6 +26,7 @@ func (k pullStatus) get(ctx context.Context) (reply, error) {
 	if err != nil {
 		return nil, err
 	}
+	k.id = storedID(p, k.id)
 	p.Reading()
 	shown, err := k.read(ctx, p)
 	if err != nil {
@@ -83,6 +84,7 @@ func (k pullStatus) store(ctx context.Context, written []byte) error {
 	if k.id.Number > 0 && !pullstatus.IsStatus(written) {
 		k.Log.Error("a pull status has an unknown format, so its plans are not tied to their locks: use a tested version of Atlantis", "key", k.id.Key())
 	}
+	written, k.id = withStoredHost(written, p, k.id), storedID(p, k.id)
 	unread, kept := k.pulls.take(k.id)
 	released := slices.Collect(maps.Keys(kept))
 	var outcome error
@@ -128,6 +130,7 @@ func (k pullStatus) del(ctx context.Context) (reply, error) {
 	if err != nil {
 		return nil, err
 	}
+	k.id = storedID(p, k.id)
 	k.pulls.take(k.id)
 	return count(1), k.backlog.run(ctx, k.id.Key(), p, func(ctx context.Context, _ bool) error {
 		if k.id.Number > 0 {

@@ -28,6 +28,7 @@ type Inquiry struct {
 	Status     uint64            // revision of the pull status; 0: none
 	Generation string            // empty if the pull request has no owner yet
 	Forge      forge.Kind        // empty if no webhook of it is known
+	Host       string            // see [forge.Template.Origin]
 }
 
 func inquiryKey(id PullID) string { return inquiryPrefix + id.Key() }
@@ -57,7 +58,7 @@ func HolderOf(l *lockcluster.Lock) (id PullID, ok bool) {
 	if l == nil {
 		return PullID{}, false
 	}
-	id, ok = PullOf(l.Owner)
+	id, ok = PullOfLock(l.Owner, l.Value)
 	return id, ok && id.Validate() == nil
 }
 
@@ -103,7 +104,7 @@ func (s *Store) Inquire(ctx context.Context, id PullID) (Inquiry, error) {
 	if err != nil {
 		return Inquiry{}, err
 	}
-	q := Inquiry{Status: status.Revision, Generation: state.Generation, Forge: state.Template.Forge}
+	q := Inquiry{Status: status.Revision, Generation: state.Generation, Forge: state.Template.Forge, Host: state.Template.Origin().Hostname()}
 	for _, l := range status.Locks {
 		if l.Owner.Same(id.Owner()) && q.MaxToken.Less(l.Token) {
 			q.MaxToken = l.Token

@@ -37,11 +37,11 @@ func (m *Manager) Adopt(ctx context.Context) error {
 			len(unmarked), filepath.Join(m.Settings.DataDir, "atlantis.db"))
 	}
 	adopted := 0
-	for id, status := range statuses {
-		if !slices.Contains(unmarked, child.Pull{Repo: id.Repo, Number: id.Number}) {
+	for _, id := range m.adoptionOrder(statuses) {
+		if !slices.Contains(unmarked, child.Pull{Repo: id.Repo, Number: id.Number}) || m.Disk.Marked(id.Repo, id.Number) != "" {
 			continue
 		}
-		obstacle, err := m.adopt(ctx, id, status)
+		obstacle, err := m.adopt(ctx, id, statuses[id])
 		if err != nil {
 			return fmt.Errorf("adopt %s: %w", id, err)
 		}
@@ -53,6 +53,19 @@ func (m *Manager) Adopt(ctx context.Context) error {
 	}
 	m.Log.Info("adopted pull requests with their plans", "adopted", adopted, "in_data_directory", len(unmarked))
 	return nil
+}
+
+// adoptionOrder lists the statuses that an apply reads before those under an alias.
+func (m *Manager) adoptionOrder(statuses map[ledger.PullID]ledger.Status) []ledger.PullID {
+	var first, rest []ledger.PullID
+	for id := range statuses {
+		if id == id.AtAPI(m.Settings.Forges) {
+			first = append(first, id)
+		} else {
+			rest = append(rest, id)
+		}
+	}
+	return append(first, rest...)
 }
 
 func (m *Manager) adopt(ctx context.Context, id ledger.PullID, status ledger.Status) (obstacle string, err error) {
@@ -69,6 +82,10 @@ func (m *Manager) adopt(ctx context.Context, id ledger.PullID, status ledger.Sta
 	}
 	if slices.ContainsFunc(decoded.Projects, unlocked) {
 		return "it does not hold the lock of every plan", nil
+	}
+	stored, err := m.Store.Propose(ctx, m.Settings.Forges, id)
+	if err != nil || stored != id {
+		return "it has had an owner under another host name", err
 	}
 	fence, err := m.Store.Claim(ctx, id, ledger.Owner{}, m.Self)
 	if err != nil || fence.Revision == 0 {

@@ -1,6 +1,7 @@
 package owner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -71,7 +72,9 @@ func (p *poller) turn(ctx context.Context) {
 	for range len(p.failures) {
 		f := <-p.failures
 		l, _, _ := p.Store.Client.GetLock(ctx, p.Store.Namespace, f.key.Text()) // an error drops it
-		if id, ok := ledger.HolderOf(l); ok && id != f.pull {
+		id, ok := ledger.HolderOf(l)
+		id, _ = p.resolve(id)
+		if ok && id != f.pull {
 			p.poll.Refused(time.Now(), id)
 		}
 	}
@@ -83,13 +86,22 @@ func (p *poller) turn(ctx context.Context) {
 	var err error
 	switch p.poll.Report(time.Now(), q, found) {
 	case ledger.OrderOwn:
-		err = errors.Join(p.Store.EndInquiry(ctx, q.Pull), p.Store.Order(ctx, q.Pull, ledger.OrderOwn, ""))
+		err = errors.Join(p.Store.EndInquiry(ctx, q.Pull), p.orderOwner(ctx, q.Pull))
 	case ledger.OrderRelease:
 		err = p.Store.Order(ctx, q.Pull, ledger.OrderRelease, q.Inquiry.Argument())
 	}
 	if err != nil {
 		p.Log.Warn("could not report a closed pull request to its owner", "repo", q.Pull.Repo, "pull", q.Pull.Number, "error", err)
 	}
+}
+
+// orderOwner gives a holder an owner. Imported locks may name it by an alias.
+func (p *poller) orderOwner(ctx context.Context, id ledger.PullID) error {
+	id, err := p.Identify(ctx, id)
+	if err != nil {
+		return err
+	}
+	return p.Store.Order(ctx, id, ledger.OrderOwn, "")
 }
 
 // list finds the holders that this replica owns, and its share of those without an owner.
@@ -101,6 +113,7 @@ func (p *poller) list(ctx context.Context) {
 		return
 	}
 	p.Mirror.Read(func(v *ledger.View) {
+		holders = v.ResolveHolders(p.Settings.Forges, holders)
 		available := v.Available()
 		holders = slices.DeleteFunc(holders, func(h ledger.Holder) bool {
 			if owner, owned := v.OwnerOf(h.Pull); owned {
@@ -125,7 +138,7 @@ func (p *poller) ask(ctx context.Context, q *rules.Question) rules.Finding {
 			return rules.Postponed
 		}
 	}
-	state, err := p.VCS.State(ctx, vcs.Pull{Forge: q.Inquiry.Forge, Host: q.Pull.Host, Repo: q.Pull.Repo, Number: q.Pull.Number})
+	state, err := p.VCS.State(ctx, vcs.Pull{Forge: q.Inquiry.Forge, Host: cmp.Or(q.Inquiry.Host, q.Pull.Host), Repo: q.Pull.Repo, Number: q.Pull.Number})
 	switch {
 	case errors.Is(err, vcs.ErrNoCredentials), errors.Is(err, vcs.ErrNotAllowed):
 		return rules.Skipped

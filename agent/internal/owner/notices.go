@@ -1,6 +1,7 @@
 package owner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,8 +17,9 @@ import (
 
 const checkDescription = "Failed by lockcluster: see its comment."
 
+// forgePull prefers the webhook's host name, to which Atlantis applies its allowlist.
 func forgePull(id ledger.PullID, t forge.Template) vcs.Pull {
-	return vcs.Pull{Forge: t.Forge, Host: id.Host, Repo: id.Repo, Number: id.Number}
+	return vcs.Pull{Forge: t.Forge, Host: cmp.Or(t.Origin().Hostname(), id.Host), Repo: id.Repo, Number: id.Number}
 }
 
 func replyOf(err error) rules.Reply {

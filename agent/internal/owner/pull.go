@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/agent/internal/child"
+	"github.com/lockcluster/lockcluster/agent/internal/forge"
 	"github.com/lockcluster/lockcluster/agent/internal/front"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/rules"
@@ -30,6 +31,7 @@ type pull struct {
 	exited   atomic.Bool
 	done     chan struct{} // closed when a former owner has nothing left to report
 	gate     atomic.Pointer[rules.Gate]
+	template atomic.Pointer[forge.Template] // of the state
 	changed  chan struct{}
 	requests chan request
 	seen     front.SeenLocks
@@ -135,6 +137,7 @@ func (p *pull) step(e rules.Event) []rules.Effect {
 	}
 	effects := p.rules.Step(time.Now(), e)
 	p.gate.Store(new(p.rules.Gate()))
+	p.template.Store(new(p.rules.State.Template))
 	p.holdSlot(p.rules.NeedsSlot())
 	return effects
 }

@@ -118,7 +118,7 @@ func newAPI(e *endpoint) api {
 // Comment posts a comment. After an error, the comment may or may not exist.
 func (c *Client) Comment(ctx context.Context, p Pull, markdown string) error {
 	r, err := c.remote(p)
-	if err == nil && r.site != site(p.Host) {
+	if err == nil && r.site != forge.Site(p.Host) {
 		_, err = r.inspect(ctx, p)
 	}
 	if err != nil {
@@ -161,7 +161,7 @@ func (c *Client) State(ctx context.Context, p Pull) (State, error) {
 func (c *Client) remote(p Pull) (remote, error) {
 	var found []remote
 	for _, r := range c.remotes {
-		if p.Forge == r.kind || p.Forge == "" && (r.site == site(p.Host) || len(c.cfg.Accounts) == 1) {
+		if p.Forge == r.kind || p.Forge == "" && (r.site == forge.Site(p.Host) || len(c.cfg.Accounts) == 1) {
 			found = append(found, r)
 		}
 	}
@@ -176,17 +176,14 @@ func (c *Client) remote(p Pull) (remote, error) {
 	return found[0], nil
 }
 
-// inspect reads a pull request. Another host name than the configured one is accepted only if the forge itself uses it.
+// inspect reads a pull request.
 func (r remote) inspect(ctx context.Context, p Pull) (details, error) {
 	d, err := r.read(ctx, p)
 	if err != nil {
 		return details{}, err
 	}
-	if r.site != site(p.Host) {
-		own, err := url.Parse(d.url)
-		if err != nil || site(own.Hostname()) != site(p.Host) {
-			return details{}, ErrOtherHost
-		}
+	if !r.serves(p, d.url) {
+		return details{}, ErrOtherHost
 	}
 	if d.state == 0 {
 		return details{}, errors.New("the forge reported the pull request as neither open nor closed")

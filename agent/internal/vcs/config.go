@@ -49,7 +49,7 @@ func (a Account) locate() (api, host string) {
 	if err != nil {
 		return "", ""
 	}
-	host = site(u.Hostname())
+	host = forge.Site(u.Hostname())
 	switch {
 	case a.Forge != forge.GitHub:
 		return api, host
@@ -57,18 +57,6 @@ func (a Account) locate() (api, host string) {
 		return "https://api." + host, host
 	}
 	return api + "/api/v3", host
-}
-
-// site returns one name for all host names of a hosted forge.
-func site(host string) string {
-	host = strings.ToLower(host)
-	switch {
-	case host == "api.bitbucket.org" || strings.HasSuffix(host, ".ghe.com"):
-		return strings.TrimPrefix(host, "api.")
-	case strings.HasSuffix(host, ".visualstudio.com"):
-		return "dev.azure.com"
-	}
-	return host
 }
 
 // allows applies --repo-allowlist as Atlantis does.
