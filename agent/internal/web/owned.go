@@ -24,6 +24,8 @@ const (
 	readTimeout = 5 * time.Second
 )
 
+const apiSecretHeader = "X-Atlantis-Token"
+
 func equal(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
 
 // deleteLock sends the lock page's "Discard" to the replica that has the plan.
@@ -74,6 +76,8 @@ func (h *Handler) lock(ctx context.Context, text string) (*lockcluster.Lock, err
 func (h *Handler) api(w http.ResponseWriter, r *http.Request) {
 	local := h.proxy(h.local)
 	if !h.hasAPISecret(r) {
+		// With a secret that only Atlantis has, the call would bypass the owner and a freeze.
+		r.Header.Del(apiSecretHeader)
 		local.ServeHTTP(w, r) // Atlantis rejects it
 		return
 	}
@@ -103,7 +107,7 @@ func (h *Handler) api(w http.ResponseWriter, r *http.Request) {
 
 func (h *Handler) hasAPISecret(r *http.Request) bool {
 	secret := h.Manager.Settings.APISecret
-	return secret != "" && equal(r.Header.Get("X-Atlantis-Token"), secret)
+	return secret != "" && equal(r.Header.Get(apiSecretHeader), secret)
 }
 
 // withoutPull passes an API call that has no pull request to the local Atlantis. A stop waits for it.
