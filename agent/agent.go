@@ -71,6 +71,7 @@ type Config struct {
 	Advertise   string        // where other agents connect; empty: derived from Listen and the route to the cluster
 	Grace       time.Duration // how long this replica may be silent before others take over
 	StopTimeout time.Duration // how long running commands may take after ctx has ended
+	StopDelay   time.Duration // how long the port stays open after ctx has ended, at least; 0: no delay
 	Adopt       bool          // keep the plans that an Atlantis without an agent has left in the data directory
 	Log         *slog.Logger
 	// ArchiveMiB limits the copy of one pull request's files, or of one provider. ArchivesMiB limits all copies together.
@@ -103,6 +104,8 @@ func (c *Config) complete(settings child.Settings) error {
 		return invalid("--name %q: use 1 to 128 letters, digits, '.', '_' and '-'", c.Name)
 	case c.Grace < graceMin:
 		return invalid("--grace %s: use at least %s", c.Grace, graceMin)
+	case c.StopDelay < 0:
+		return invalid("--stop-delay %s: use 0 or a positive duration", c.StopDelay)
 	case c.StopTimeout < 0:
 		return invalid("--stop-timeout %s: use a positive duration", c.StopTimeout)
 	case min(c.ArchiveMiB, c.ArchivesMiB) < 0 || max(c.ArchiveMiB, c.ArchivesMiB) > math.MaxInt32:

@@ -64,6 +64,8 @@ type fleet struct {
 	idle bool
 	// Flags for every agent and every Atlantis that is started afterwards. Later flags win.
 	agentFlags, atlantisFlags []string
+	// stopDelay is the flag that makes agents stop without waiting for a load balancer; nil: their default.
+	stopDelay []string
 	// wrap returns a prefix for a replica's command, and the data directory to use under it; nil: none.
 	wrap func(name string) (prefix []string, dataDir string)
 
@@ -87,7 +89,7 @@ func newFleet(t testing.TB, opts atlantistest.Options) *fleet {
 func fleetOn(t testing.TB, nodes *e2e.Nodes, opts atlantistest.Options) *fleet {
 	t.Helper()
 	f := &fleet{
-		Rig: atlantistest.New(t, opts), t: t, nodes: nodes, replicas: map[string]*replica{},
+		Rig: atlantistest.New(t, opts), t: t, nodes: nodes, replicas: map[string]*replica{}, stopDelay: []string{"--stop-delay=0"},
 		agentFlags: []string{"--endpoints=" + strings.Join(nodes.GRPC(), ","), "--grace=3s"},
 	}
 	var err error
@@ -103,7 +105,7 @@ func (f *fleet) argv(name, addr string, agentFlags ...string) []string {
 	if f.wrap != nil {
 		prefix, dataDir = f.wrap(name)
 	}
-	return slices.Concat(prefix, []string{command(f.t), "agent", "--name=" + name, "--listen=" + addr}, f.agentFlags, agentFlags,
+	return slices.Concat(prefix, []string{command(f.t), "agent", "--name=" + name, "--listen=" + addr}, f.stopDelay, f.agentFlags, agentFlags,
 		[]string{"--", atlantistest.Binary(f.t), "server"}, f.Flags(dataDir), f.atlantisFlags)
 }
 

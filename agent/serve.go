@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,17 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/netutil"
-
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/web"
-)
-
-const (
-	// Limits of the HTTP port.
-	connectionsMax = 4096
-	headerTimeout  = 10 * time.Second
-	idleTimeout    = 2 * time.Minute
 )
 
 // serve runs the replica until it must stop, and stops it.
@@ -33,15 +25,18 @@ func (r *replica) serve(ctx, alive context.Context) error {
 	work.Go(func() { r.manager.WatchAtlantis(working) })
 	err := r.adopt(ctx)
 	server := &http.Server{
-		Handler:           web.New(web.Config{Manager: r.manager, Atlantis: r.atlantis, Peers: r.peers, ClusterTLS: r.Client.TLS, Registry: r.registry}),
-		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, ErrorLog: slog.NewLogLogger(r.Log.Handler(), slog.LevelDebug),
+		Handler:  web.New(web.Config{Manager: r.manager, Atlantis: r.atlantis, Peers: r.peers, ClusterTLS: r.clusterTLS(), Registry: r.registry}).Closing(),
+		ErrorLog: slog.NewLogLogger(r.Log.Handler(), slog.LevelDebug),
 	}
 	defer server.Close()
 	if err == nil {
 		work.Go(func() { r.manager.Run(working) })
-		go func() {
-			_ = server.Serve(r.peers.Listen(netutil.LimitListener(r.listener, connectionsMax), r.certificate))
-		}()
+		var users func() tls.Certificate
+		if r.certificate != nil {
+			users = func() tls.Certificate { return *r.certificate }
+		}
+		listener := r.peers.Listen(server, r.listener, users)
+		go func() { _ = server.Serve(listener) }()
 		r.Log.Info("serving Atlantis", "listen", r.listener.Addr().String(), "advertise", r.manager.Self.Address, "atlantis_pid", r.process.PID())
 		select {
 		case <-ctx.Done():
@@ -49,31 +44,45 @@ func (r *replica) serve(ctx, alive context.Context) error {
 		case err = <-rival:
 		}
 	}
-	patience, cancel := context.WithTimeout(alive, r.StopTimeout)
-	defer cancel()
-	if err == nil {
-		r.drain(patience)
+	deadline, portCloses := time.Now().Add(r.StopTimeout), time.Now()
+	if err == nil && ctx.Err() != nil {
+		portCloses = portCloses.Add(r.StopDelay)
+		r.Log.Info("stopping: handing over the pull requests; further signals are ignored", "stop_delay", r.StopDelay.String())
+		r.drain(alive, deadline)
 	}
+	// The replica stays registered meanwhile, or the others would refuse the requests that it passes on.
+	delay := max(0, time.Until(portCloses))
+	select {
+	case <-time.After(delay):
+	case <-r.process.Exited():
+	}
+	patience, cancel := context.WithDeadline(alive, deadline.Add(delay))
+	defer cancel()
 	select {
 	case <-r.process.Exited():
-		err = fmt.Errorf("the Atlantis process has exited: %w", cmp.Or(r.process.ExitError(), errors.New("exit status 0")))
+		if ctx.Err() == nil || r.process.ExitError() != nil { // a supervisor may have signalled Atlantis too
+			err = fmt.Errorf("the Atlantis process has exited: %w", cmp.Or(r.process.ExitError(), errors.New("exit status 0")))
+		}
 	default:
 	}
 	applying := r.manager.Applying()
 	stopWork()
 	work.Wait()
-	return cmp.Or(err, r.stop(patience, server, applying))
+	return cmp.Or(err, r.stop(patience, server, portCloses, applying))
+}
+
+// clusterTLS returns the source of the TLS configuration for the nodes, or nil if the cluster is not secured.
+func (r *replica) clusterTLS() func() *tls.Config {
+	if r.Client.CurrentTLS != nil || r.Client.TLS == nil {
+		return r.Client.CurrentTLS
+	}
+	return func() *tls.Config { return r.Client.TLS }
 }
 
 // drain hands over all pull requests, each when its commands have finished. It gives up if Atlantis exits.
-func (r *replica) drain(ctx context.Context) {
-	ctx, cancel := context.WithCancel(ctx)
+func (r *replica) drain(ctx context.Context, deadline time.Time) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	select {
-	case <-r.process.Exited():
-		return
-	default:
-	}
 	go func() {
 		select {
 		case <-r.process.Exited():
@@ -81,7 +90,6 @@ func (r *replica) drain(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}()
-	r.Log.Info("stopping: handing over the pull requests")
 	r.manager.Stop()
 	announce, stop := context.WithTimeout(ctx, 2*tryTimeout)
 	_ = r.registration.Renew(announce, func(self *ledger.Replica) { self.Stopping = true }) // the heartbeat repeats it
@@ -90,12 +98,13 @@ func (r *replica) drain(ctx context.Context) {
 }
 
 // stop leaves the cluster and ends Atlantis. An apply that Atlantis has left behind is given time to write its state.
-func (r *replica) stop(patience context.Context, server *http.Server, applying bool) error {
-	brief, cancel := context.WithTimeout(context.Background(), flushTimeout)
-	defer cancel()
-	leave, stop := context.WithTimeout(brief, 2*tryTimeout)
+func (r *replica) stop(patience context.Context, server *http.Server, portCloses time.Time, applying bool) error {
+	leave, stop := context.WithTimeout(context.Background(), 2*tryTimeout)
 	_ = r.registration.Remove(leave) // otherwise it expires
 	stop()
+	time.Sleep(time.Until(portCloses)) // if Atlantis has exited early: storing webhooks does not need it
+	brief, cancel := context.WithTimeout(context.Background(), flushTimeout)
+	defer cancel()
 	_ = server.Shutdown(brief)
 	r.process.Terminate()
 	var err error

@@ -16,9 +16,9 @@ import (
 // startRelease starts an idle replica with another program as its agent. It needs [fleet.onEqualPaths].
 func (f *fleet) startRelease(name, program string) *replica {
 	f.t.Helper()
-	wrap, idle := f.wrap, f.idle
-	defer func() { f.wrap, f.idle = wrap, idle }()
-	f.idle = true
+	wrap, idle, stopDelay := f.wrap, f.idle, f.stopDelay
+	defer func() { f.wrap, f.idle, f.stopDelay = wrap, idle, stopDelay }()
+	f.idle, f.stopDelay = true, nil
 	f.wrap = func(name string) ([]string, string) {
 		prefix, dataDir := wrap(name)
 		return append(prefix, "sh", "-c", `shift && exec "$0" "$@"`, program), dataDir

@@ -161,7 +161,7 @@ func (g *guide) start(machine string) {
 	for line := range strings.Lines(string(dropIn)) {
 		switch key, value, _ := strings.Cut(line, "="); key {
 		case "ExecStart":
-			argv = strings.Fields(value)
+			argv = strings.Fields(strings.Replace(value, " agent ", " agent --stop-delay=0 ", 1))
 		case "Environment":
 			env = append(env, strings.Fields(value)...)
 		}

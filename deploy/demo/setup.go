@@ -77,7 +77,7 @@ func (d *demo) startReplica(ctx context.Context, name string) error {
 	addr := loopback(port + 1)
 	d.urls[name] = "http://" + addr
 	args := []string{
-		"agent", "--name=" + name, "--listen=" + addr, "--grace=" + grace.String(), "--stop-timeout=5s", "--",
+		"agent", "--name=" + name, "--listen=" + addr, "--grace=" + grace.String(), "--stop-timeout=5s", "--stop-delay=0", "--",
 		d.atlantis, "server", "--data-dir=" + filepath.Join(d.dir, name), "--automerge", "--tf-download=false",
 	}
 	if err := d.start(name, d.lockcluster, append(args, d.forge.AtlantisFlags()...)...); err != nil {

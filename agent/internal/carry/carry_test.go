@@ -33,7 +33,7 @@ func TestOnlyPeersReachArchives(t *testing.T) {
 	plain := httptest.NewUnstartedServer(nil)
 	self = ledger.Replica{Name: "a", Boot: "A", PublicKey: peers.PublicKey, Address: plain.Listener.Addr().String()}
 	carrier := New(store, self, ledger.NewMirror(), peers)
-	plain.Config.Handler, plain.Listener = carrier, peers.Listen(plain.Listener, nil)
+	plain.Config.Handler, plain.Listener = carrier, peers.Listen(plain.Config, plain.Listener, nil)
 	plain.Start()
 	defer plain.Close()
 	encrypted := httptest.NewTLSServer(carrier)

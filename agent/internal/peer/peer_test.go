@@ -25,7 +25,7 @@ func TestOnlyListedReplicasArePeers(t *testing.T) {
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	addr := server.Listener.Addr().String()
 	listed = []ledger.Replica{{Boot: "A", PublicKey: a.PublicKey, Address: addr}, {Boot: "B", PublicKey: b.PublicKey, Address: addr}}
-	server.Listener = a.Listen(server.Listener, nil)
+	server.Listener = a.Listen(server.Config, server.Listener, nil)
 	server.Start()
 	defer server.Close()
 

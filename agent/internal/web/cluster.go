@@ -35,16 +35,19 @@ type nodes struct {
 	asked   time.Time
 }
 
-func newNodes(c *client.Client, config *tls.Config) nodes {
-	scheme := "http"
-	if config != nil {
-		// The caller authenticates, never the agent.
-		scheme, config = "https", config.Clone()
-		config.Certificates, config.GetClientCertificate, config.NextProtos = nil, nil, nil
+func newNodes(c *client.Client, current func() *tls.Config) nodes {
+	scheme, dialer := "http", &net.Dialer{Timeout: nodeDialTimeout}
+	if current != nil {
+		scheme = "https"
 	}
 	return nodes{client: c, scheme: scheme, transport: &http.Transport{
-		DialContext: (&net.Dialer{Timeout: nodeDialTimeout}).DialContext, TLSClientConfig: config, TLSHandshakeTimeout: nodeDialTimeout,
-		ResponseHeaderTimeout: nodeTimeout, DisableKeepAlives: true,
+		DialContext: dialer.DialContext, ResponseHeaderTimeout: nodeTimeout, DisableKeepAlives: true,
+		DialTLSContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			config := current().Clone()
+			// The caller authenticates, never the agent.
+			config.Certificates, config.GetClientCertificate, config.NextProtos = nil, nil, nil
+			return (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext(ctx, network, addr)
+		},
 	}}
 }
 

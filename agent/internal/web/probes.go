@@ -16,6 +16,7 @@ func (h *Handler) ready(w http.ResponseWriter) {
 	answer := struct {
 		Status string `json:"status"`
 		Reason string `json:"reason,omitempty"`
+		Error  string `json:"error,omitempty"` // Atlantis's name for the reason
 	}{Status: "ok"}
 	registered := false
 	h.Manager.Mirror.Read(func(v *ledger.View) { registered = v.Replicas[h.Manager.Self.Name].Boot == h.Manager.Self.Boot })
@@ -29,7 +30,7 @@ func (h *Handler) ready(w http.ResponseWriter) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	if answer.Reason != "" {
-		answer.Status = "error"
+		answer.Status, answer.Error = "error", answer.Reason
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	_ = json.NewEncoder(w).Encode(answer)

@@ -25,7 +25,7 @@ type Config struct {
 	Manager    *owner.Manager
 	Atlantis   *child.Client
 	Peers      *peer.Network
-	ClusterTLS *tls.Config // nil if the cluster is not secured
+	ClusterTLS func() *tls.Config // nil if the cluster is not secured
 	Registry   *prometheus.Registry
 }
 

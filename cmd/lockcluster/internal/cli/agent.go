@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,6 +17,9 @@ import (
 	"github.com/lockcluster/lockcluster/internal/loglimit"
 	"github.com/lockcluster/lockcluster/rpc/client"
 )
+
+// defaultStopDelay covers a load balancer that needs two failed checks, 5 s apart.
+const defaultStopDelay = 15 * time.Second
 
 // agentFlags are the flags of the agent command.
 type agentFlags struct {
@@ -44,7 +48,7 @@ running commands. It exits with status 1 if Atlantis exits: have it restarted.`,
 			if err := f.check(cmd, words); err != nil {
 				return err
 			}
-			ctx, stop := stopOnSignal(cmd.Context())
+			ctx, stop := drainOnSignal(cmd.Context())
 			defer stop()
 			err := a.runAgent(ctx, &f, words)
 			if errors.Is(err, lockcluster.ErrInvalid) {
@@ -63,6 +67,7 @@ running commands. It exits with status 1 if Atlantis exits: have it restarted.`,
 	fs.StringVar(&f.Advertise, "advertise", "", "`address` at which other agents reach this one (default: detected)")
 	fs.DurationVar(&f.Grace, "grace", agent.DefaultGrace, "how long this replica may be silent before others take over")
 	fs.DurationVar(&f.StopTimeout, "stop-timeout", agent.DefaultStopTimeout, "how long running commands may take after SIGTERM")
+	fs.DurationVar(&f.StopDelay, "stop-delay", defaultStopDelay, "how long webhooks are still accepted after SIGTERM, for a load balancer to notice")
 	fs.BoolVar(&f.Adopt, "adopt", false, "keep the plans that Atlantis made in this data directory without an agent")
 	fs.BoolVar(&f.ForceJoin, "force-join", false, "join although Atlantis's URL, executable name or status name differs from the namespace's")
 	fs.IntVar(&f.ArchiveMiB, "archive-mib", agent.DefaultArchiveMiB, "largest copy of a pull request's files or of a provider, in `MiB`")
@@ -85,7 +90,7 @@ func (f *agentFlags) check(cmd *cobra.Command, words []string) error {
 	case f.redisOnly && len(words) > 0:
 		return usagef("--redis-only starts no Atlantis: remove the command, or the flag")
 	case f.redisOnly:
-		ignored, mode = []string{"name", "listen", "advertise", "grace", "stop-timeout", "adopt", "force-join", "archive-mib", "archives-mib", "priority-label", "keep-closed-locks"},
+		ignored, mode = []string{"name", "listen", "advertise", "grace", "stop-timeout", "stop-delay", "adopt", "force-join", "archive-mib", "archives-mib", "priority-label", "keep-closed-locks"},
 			"has no effect with --redis-only"
 	case len(words) == 0:
 		return usagef("give Atlantis's command after the flags: lockcluster agent --endpoints HOST:PORT -- atlantis server FLAGS")
@@ -119,6 +124,10 @@ func (a *app) runAgent(ctx context.Context, f *agentFlags, command []string) (er
 	log := loglimit.New(slog.NewJSONHandler(a.Err, nil))
 	defer log.End()
 	f.Log = slog.New(log).With("component", "lockcluster-agent")
+	if err := f.followCA(); err != nil {
+		return usagef("--ca-file: %w", err)
+	}
+	defer f.followToken()()
 	if f.redisOnly {
 		return f.serveRedis(ctx)
 	}

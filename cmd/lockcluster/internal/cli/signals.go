@@ -45,6 +45,14 @@ func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
+// drainOnSignal is [stopOnSignal] without the exit on a second signal, which would kill a running apply.
+// Supervisors and wrappers often repeat a signal, and Atlantis ignores that too.
+func drainOnSignal(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	signal.Notify(make(chan os.Signal, 1), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE) // also after stop
+	return ctx, stop
+}
+
 // hangup returns an error if SIGHUP has ended ctx. Ctrl-C and SIGTERM are the normal end of
 // a command that follows a stream; a lost terminal is not.
 func hangup(ctx context.Context) error {
