@@ -3,7 +3,10 @@ package carry
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io/fs"
 
+	"github.com/lockcluster/lockcluster/agent/internal/archive"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 )
 
@@ -16,17 +19,16 @@ func (c *Carrier) Matches(ctx context.Context, id ledger.PullID, digest string) 
 	return matches
 }
 
-// CheckPresent returns archive.ErrIncomplete if a pull request has lost files since an archive was made.
+// CheckPresent returns [archive.ErrIncomplete] if a pull request has lost files since an archive was made. If that is
+// lost here too, any change counts.
 func (c *Carrier) CheckPresent(ctx context.Context, id ledger.PullID, digest string) error {
-	if !c.store.Has(digest) {
-		if c.Matches(ctx, id, digest) {
-			return nil
-		}
-		if err := c.fetchFromAny(ctx, digest); err != nil {
-			return err
-		}
+	switch err := c.store.CheckPresent(ctx, digest, id.Repo, id.Number); {
+	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, archive.ErrDamaged):
+		return err
+	case c.Matches(ctx, id, digest):
+		return nil
 	}
-	return c.store.CheckPresent(ctx, digest, id.Repo, id.Number)
+	return fmt.Errorf("%w: they differ from their archive", archive.ErrIncomplete)
 }
 
 // Recover stores an archive again that was deleted here. It never packs files that have changed since.
@@ -38,10 +40,6 @@ func (c *Carrier) Recover(ctx context.Context, id ledger.PullID, digest string) 
 		_, err := c.Pack(ctx, id)
 		return err
 	}
-	return c.fetchFromAny(ctx, digest)
-}
-
-func (c *Carrier) fetchFromAny(ctx context.Context, digest string) error {
 	errs := []error{errors.New("the files have changed since their archive was made, and it cannot be fetched: plan again")}
 	for _, from := range c.others() {
 		err := c.fetch(ctx, from, digest)
