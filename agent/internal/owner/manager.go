@@ -6,6 +6,7 @@ package owner
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -244,12 +245,8 @@ func (m *Manager) all() []*pull {
 func (m *Manager) find(id ledger.PullID) *pull {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if id.Host == "" {
-		for known := range m.pulls {
-			if known.Repo == id.Repo && known.Number == id.Number {
-				id = known
-			}
-		}
+	if m.pulls[id] == nil {
+		id, _ = id.Among(m.Settings.Forges, maps.Keys(m.pulls))
 	}
 	return m.pulls[id]
 }
