@@ -150,6 +150,7 @@ func (r *replica) start(ctx, alive context.Context, store *ledger.Store, disk *c
 	}); err != nil {
 		return err
 	}
+	r.manager.Self.Version = version
 	r.tasks.Go(func() { mirror.Follow(alive, store) })
 	view, _ := store.View(ctx) // only for the warning
 	for _, other := range view.Replicas {

@@ -86,6 +86,7 @@ func parseAzure(w Webhook) (Event, error) {
 	switch p.EventType {
 	case azureCommentType:
 		e, err = parseAzureComment(p.Resource)
+		e.Revised = e.Action == Commented && strings.Contains(value(p.Message.Text), "has edited a pull request comment")
 	case "git.pullrequest.created", "git.pullrequest.updated", "git.pullrequest.merged":
 		e, err = parseAzurePull(p.Resource, p.EventType, value(p.Message.Text))
 	}

@@ -1,6 +1,9 @@
 package forge
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"maps"
+)
 
 // Atlantis takes a Bitbucket pull request from the event and rejects it if a field is missing. These
 // types hold all required fields, so they serve as templates too.
@@ -71,10 +74,20 @@ func parseCloud(w Webhook) (Event, error) {
 	}
 	e, err := pullEvent(p.Repository.Links.HTML.Href, p.Repository.FullName, p.Pull.ID)
 	e.Action, e.User, e.Comment = action, p.Actor.AccountID, p.Comment.Content.Raw
-	if p.Pull.Source.Commit.Hash != "" {
+	e.Commit = p.Pull.Source.Commit.Hash
+	if e.Commit != "" {
 		e.Template = newTemplate(BitbucketCloud, &cloudPayload{Repository: p.Repository, Pull: p.Pull})
 	}
 	return e, err
+}
+
+// AsCreated turns an update on Bitbucket Cloud into the event that Atlantis plans whatever commit it saw last.
+func (w Webhook) AsCreated() Webhook {
+	if w.Header[bitbucketEvent] == "pullrequest:updated" {
+		w.Header = maps.Clone(w.Header)
+		w.Header[bitbucketEvent] = "pullrequest:created"
+	}
+	return w
 }
 
 type serverRef struct {

@@ -58,18 +58,25 @@ func trimComment(comment string) string { return strings.Trim(strings.TrimSpace(
 // the default). It returns false if Atlantis runs no command; Atlantis may still reply with help or
 // an error. Atlantis can also decline a command because of --allow-commands or --blocked-extra-args.
 func (a Accounts) ParseCommand(forge Kind, executable, comment string) (cmd Command, ok bool) {
+	if !a.Addresses(forge, executable, comment) {
+		return Command{}, false
+	}
+	return parseWords(forge, trimComment(comment))
+}
+
+var asksForHelp = regexp.MustCompile(`(?i)^\S+([ \t]+(help|-h|--help))?$`)
+
+// Addresses reports whether a comment begins with one of Atlantis's names, and does more than ask for help.
+func (a Accounts) Addresses(forge Kind, executable, comment string) bool {
 	executable, comment = cmp.Or(executable, DefaultExecutable), trimComment(comment)
 	bot := "@" + strings.TrimPrefix(value(a.account(forge)).User, "@")
 	for word := range strings.FieldsSeq(comment) {
 		word = strings.ToLower(word)
 		// Atlantis answers "@atlantis plan" with "Did you mean", even if that is its user.
 		misspelled := word == bot && executable == DefaultExecutable && distance(word, executable) < 3
-		if word == "run" || word == executable || word == bot && !misspelled {
-			return parseWords(forge, comment)
-		}
-		break
+		return (word == "run" || word == executable || word == bot && !misspelled) && !asksForHelp.MatchString(comment)
 	}
-	return Command{}, false
+	return false
 }
 
 // mayChangeState reports whether a GitHub comment changes state under some executable name.

@@ -37,6 +37,8 @@ type Event struct {
 	Reopened bool     // set on GitHub and GitLab, where a reopening is [Other]; elsewhere it is [Updated]
 	User     string   // on Azure DevOps, the pull request's author
 	Comment  string   // as passed to Atlantis's comment parser
+	Revised  bool     // the comment was edited or deleted, and Atlantis runs it again
+	Commit   string   // the head, only on Bitbucket Cloud, where an edit and a push are the same event
 	Labels   []string // nil if the payload has no such field, empty if there are none
 	Template Template // zero if this event cannot give one
 }

@@ -69,7 +69,7 @@ func githubPull(forge Kind, repo githubRepo, number int, user string, l labels) 
 func (c *githubComment) event(forge Kind) (Event, error) {
 	e, err := githubPull(forge, c.Repository, c.Issue.Number, c.Comment.User.Login, c.Issue.Labels)
 	if c.Action == "created" || forge == Gitea { // on Gitea, Atlantis also runs edited and deleted comments
-		e.Action, e.Comment = Commented, c.Comment.Body
+		e.Action, e.Comment, e.Revised = Commented, c.Comment.Body, c.Action != "created"
 	}
 	return e, err
 }

@@ -36,9 +36,10 @@ type gitlabNote struct {
 	User       gitlabUser    `json:"user"`
 	Project    gitlabProject `json:"project"`
 	Attributes struct {
-		ID   int64  `json:"id"`
-		Type string `json:"noteable_type"` //nolint:misspell // GitLab's spelling
-		Note string `json:"note"`
+		ID     int64  `json:"id"`
+		Type   string `json:"noteable_type"` //nolint:misspell // GitLab's spelling
+		Note   string `json:"note"`
+		Action string `json:"action,omitempty"`
 	} `json:"object_attributes"`
 	Merge struct {
 		IID    int           `json:"iid"`
@@ -71,7 +72,7 @@ func parseGitLab(w Webhook) (Event, error) {
 			return Event{}, err
 		}
 		e, err := gitlabPull(n.Project, n.Merge.Source, n.Merge.IID, n.User, n.Merge.Labels)
-		e.Action, e.Comment = Commented, n.Attributes.Note
+		e.Action, e.Comment, e.Revised = Commented, n.Attributes.Note, n.Attributes.Action == "update"
 		return e, err
 	case "Merge Request Hook":
 		var m gitlabMergeEvent

@@ -128,6 +128,7 @@ func samples(base, name string) []sample {
 	add("merged", "pull_request", forge.Closed, hubPull, "closed", "closed", true)
 	add("closed", "pull_request", forge.Other, hubPull, "closed", "closed", false)
 	add("comment", "pull_request_comment", forge.Commented, hubComment, "created", isPull, apply)
+	add("edited comment", "pull_request_comment", forge.Commented, hubComment, "edited", isPull, apply)
 	add("deleted comment", "pull_request_comment", forge.Commented, hubComment, "deleted", isPull, apply)
 
 	const (
@@ -144,8 +145,10 @@ func samples(base, name string) []sample {
 	}
 	add("pushed", "Merge Request Hook", forge.Updated, labMerge, "update", "abc", "")
 	add("ready", "Merge Request Hook", forge.Updated, labMerge, "update", "", `"title":{"previous":"Draft: x","current":"x"}`)
-	add("comment", "Note Hook", forge.Commented,
-		`{`+labCommon+`,"object_attributes":{"id":7,"noteable_type":"MergeRequest","note":"atlantis apply"},"merge_request":{`+labSource+`,`+labLabels+`}}`) //nolint:misspell // GitLab's spelling
+	for title, action := range map[string]string{"comment": "create", "edited comment": "update"} {
+		add(title, "Note Hook", forge.Commented,
+			`{`+labCommon+`,"object_attributes":{"id":7,"action":%q,"noteable_type":"MergeRequest","note":"atlantis apply"},"merge_request":{`+labSource+`,`+labLabels+`}}`, action) //nolint:misspell // GitLab's spelling
+	}
 
 	const (
 		cloudRepo = `"repository":{"full_name":"acme/NAME","links":{"html":{"href":"BASE/acme/NAME"}}}`
@@ -190,6 +193,7 @@ func samples(base, name string) []sample {
 	add("completed", "", forge.Closed, azure, "updated", "", azurePull("completed", ""))
 	add("comment", "", forge.Commented, azureComment, content, active, "")
 	add("deleted comment", "", forge.Other, azureComment, content+`,"isDeleted":true`, active, "")
+	add("edited comment", "", forge.Commented, azureComment, content, active, `,"message":{"text":"dev has edited a pull request comment"}`)
 	add("reset key", "", forge.Commented, azureComment, content+`,"isDeleted":true,"isDeleted":null`, active, "")
 	add("second resource", "", forge.Commented, azureComment, content, active, `,"Resource":{}`)
 	add("html", "", forge.Commented, azureComment, `"content":"<title>x</title><b>atlantis</b><!-- x --> &#97;pply<script>x</script>"`, active, "")

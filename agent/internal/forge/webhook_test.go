@@ -51,6 +51,10 @@ func TestParse(t *testing.T) {
 				DeliveryID: "id-1", Host: "git.example.test", Repo: s.repo, Number: number,
 				Action: s.action, User: "dev", Comment: s.comment, Labels: s.labels, Template: got.Template,
 				Reopened: s.action == forge.Other && strings.Contains(s.String(), "reopen"),
+				Revised:  s.action == forge.Commented && (s.name == "edited comment" || s.name == "deleted comment"),
+			}
+			if s.forge == forge.BitbucketCloud {
+				want.Commit = strings.Replace("head-"+s.name, "head-comment", "abc", 1)
 			}
 			if w.Forge != s.forge || string(w.Body) != s.body || !reflect.DeepEqual(got, want) {
 				t.Fatalf("%s event\n got %+v\nwant %+v", w.Forge, got, want)
@@ -64,7 +68,7 @@ func TestParse(t *testing.T) {
 				t.Errorf("the template has %d bytes", size)
 			}
 
-			want.Reopened = false
+			want.Reopened, want.Revised = false, false
 			comment, err := stored(t, got.Template).Comment("other", "atlantis plan")
 			if err != nil {
 				t.Fatal(err)

@@ -121,16 +121,21 @@ type Command struct {
 	User     string
 	Received uint64 `json:",omitempty"` // log index of its webhook
 	Pushed   bool   `json:",omitempty"` // it is the plan that may follow a push
+	Revised  bool   `json:",omitempty"` // see [forge.Event]
+	Commit   string `json:"-"`          // see [forge.Event]
+	// Unparsed is set for a [NameComment] that runs under the name of an apply, which every successor understands.
+	Unparsed bool `json:",omitempty"`
 	// Why is set if the agent issues the command by itself, and gives the reason.
 	Why     string    `json:",omitempty"`
 	Tries   int       `json:",omitempty"` // takeovers that have interrupted it
 	Started time.Time `json:",omitzero"`  // of its latest delivery
 }
 
-// Names for the commands that are no comments.
+// Names for what is none of Atlantis's comment commands.
 const (
 	NameAutoplan = "autoplan" // only a label: its command is a plan
 	NameRequest  = "request"  // an API plan or a "Discard"
+	NameComment  = "comment"  // addressed to Atlantis, but no command of a tested version
 	NameClose    = "close"
 	NameLabels   = "labels" // stored for the pull request's labels, or a reopening; Atlantis ignores it
 )
@@ -145,6 +150,9 @@ func (c Command) Label() string {
 
 // Summary returns the label with the selection of projects, and no other argument.
 func (c Command) Summary() string {
+	if c.Unparsed {
+		return NameComment
+	}
 	summary := c.Label()
 	if c.Targeted() {
 		selection := forge.Command{Name: c.Name, Dir: c.Dir, Workspace: c.Workspace, Project: c.Project}
@@ -178,6 +186,7 @@ type State struct {
 	Generation string
 	Seal       Seal `json:",omitzero"`
 	Template   forge.Template
+	Commit     string    `json:",omitempty"` // of the last push; see [forge.Event]
 	Plans      []Command `json:",omitempty"` // those whose results are current, oldest first
 	Running    []Command `json:",omitempty"` // delivered, and without a result so far
 	Finishing  []string  `json:",omitempty"` // labels of the other commands that have not ended; a successor ignores them

@@ -12,9 +12,9 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/rules"
 )
 
-// CommandOf returns what an event asks for. The name is empty for a comment that is no command.
+// CommandOf returns what an event asks for. The name is empty for a comment that is not for Atlantis, or asks for help.
 func (m *Manager) CommandOf(kind forge.Kind, event forge.Event) ledger.Command {
-	cmd := ledger.Command{User: event.User}
+	cmd := ledger.Command{User: event.User, Revised: event.Revised, Commit: event.Commit}
 	switch event.Action {
 	case forge.Other:
 		cmd.Name = ledger.NameLabels
@@ -24,6 +24,9 @@ func (m *Manager) CommandOf(kind forge.Kind, event forge.Event) ledger.Command {
 		cmd.Name, cmd.Pushed = forge.Plan, true
 	case forge.Commented:
 		cmd.Command, _ = m.Settings.Forges.ParseCommand(kind, m.Settings.Executable, event.Comment)
+		if cmd.Name == "" && m.Settings.Forges.Addresses(kind, m.Settings.Executable, event.Comment) {
+			cmd.Name = ledger.NameComment
+		}
 	}
 	cmd.LiteralProject = !m.Settings.RegexpCommands
 	return cmd

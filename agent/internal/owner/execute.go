@@ -82,6 +82,8 @@ func (p *pull) perform(ctx context.Context, effect rules.Effect) (_ rules.Event,
 		err = store.Forget(ctx, fence)
 	case rules.Send:
 		return p.send(ctx, e)
+	case rules.Relay:
+		return p.relay(ctx, e)
 	case rules.Post:
 		p.startPost(ctx, e.Notice)
 	case rules.FailChecks:

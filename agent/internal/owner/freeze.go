@@ -31,7 +31,7 @@ func (m *Manager) freezes(ctx context.Context, repo string) ([]lockcluster.Maint
 
 // frozen returns why a freeze forbids a command, or "".
 func (p *pull) frozen(ctx context.Context, cmd forge.Command) (why string, err error) {
-	if !cmd.ChangesState() {
+	if !cmd.ChangesState() && cmd.Name != ledger.NameComment {
 		return "", nil
 	}
 	freezes, err := p.m.freezes(ctx, p.id.Repo)

@@ -59,7 +59,8 @@ func newPull(m *Manager, fence ledger.Fence, cancel context.CancelFunc) *pull {
 	}
 	p.rules.Config = rules.Config{
 		Fence: fence, Self: m.Self.Name, Nonce: rand.Text(), Executable: m.Settings.Executable, PolicyChecks: m.Settings.PolicyChecks,
-		KeyOf: func(project compat.ProjectStatus) lockcluster.Key { return m.Store.KeyOf(p.id, project) },
+		Tested: child.Tested(m.Self.Version),
+		KeyOf:  func(project compat.ProjectStatus) lockcluster.Key { return m.Store.KeyOf(p.id, project) },
 	}
 	p.gate.Store(&rules.Gate{})
 	return p

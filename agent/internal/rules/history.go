@@ -42,7 +42,7 @@ var statusNames = map[compat.ProjectPlanStatus]string{
 func (p *Pull) recordResult(cmd ledger.Command, projects []compat.ProjectStatus, s Stored) {
 	outcome, counts := succeeded, map[compat.ProjectPlanStatus]int{}
 	if anyIs(projects, compat.PlanErrored, compat.ApplyErrored, compat.PolicyCheckErrored) || cmd.Targeted() && len(projects) == 0 ||
-		cmd.Name == forge.Apply && !anyIs(projects, compat.Applied) && len(projects) > 0 {
+		cmd.Name == forge.Apply && !cmd.Unparsed && !anyIs(projects, compat.Applied) && len(projects) > 0 {
 		outcome = failed
 	}
 	for _, project := range projects {

@@ -10,10 +10,10 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 )
 
-// loadNext picks the first webhook that can be dropped or delivered. Only a cancel overtakes.
+// loadNext picks the first webhook that can be dropped or delivered. Only a cancel and a relayed comment overtake.
 func (p *Pull) loadNext() {
 	for i, e := range p.view.Inbox {
-		if p.droppedBy(e) != "" || (i == 0 || e.Command == forge.Cancel) && p.due(e.Command) {
+		if p.droppedBy(e) != "" || (i == 0 || e.Command == forge.Cancel || p.relays(e.Command)) && p.due(e.Command) {
 			p.do(Load{e})
 			return
 		}
@@ -22,13 +22,13 @@ func (p *Pull) loadNext() {
 
 // droppedBy returns the later command that makes a waiting one obsolete, or "".
 func (p *Pull) droppedBy(e ledger.Entry) string {
-	if e.Command == forge.Cancel || e.Command == ledger.NameClose || e.Command == ledger.NameLabels {
+	if e.Command == forge.Cancel || e.Command == ledger.NameClose || e.Command == ledger.NameLabels || p.relays(e.Command) {
 		return ""
 	}
 	push := e.Command == ledger.NameAutoplan
 	for _, later := range p.view.Inbox {
 		switch {
-		case later.Revision <= e.Revision || later.Command == ledger.NameLabels:
+		case later.Revision <= e.Revision || later.Command == ledger.NameLabels || p.relays(later.Command):
 		case later.Command == forge.Cancel, later.Command == ledger.NameClose, later.Command == ledger.NameAutoplan && push:
 			return later.Command
 		default:
@@ -45,6 +45,8 @@ func (p *Pull) due(label string) bool {
 		return true
 	case p.view.Intake == Unresponsive || p.view.Activity == Starting:
 		return false
+	case p.relays(label):
+		return true
 	case label == forge.Cancel:
 		return p.Phase == Running || !p.leaving()
 	case p.leaving():
@@ -59,16 +61,21 @@ func (p *Pull) due(label string) bool {
 }
 
 func (l Loaded) apply(p *Pull) {
+	if p.relays(l.Command.Name) { // out of order, so its template and labels are not used
+		p.do(Relay{l.Entry, l.Webhook})
+		return
+	}
 	if !l.Template.IsZero() {
 		p.State.Template = l.Template
 	}
 	if l.Priority != nil {
 		p.setPriority(&p.State.LabelPriority, *l.Priority)
 	}
-	if l.Command.Name == ledger.NameLabels {
+	if l.Command.Name == ledger.NameLabels || p.isEdit(l.Command) {
 		p.account(l.Entry, Delivered)
 		return
 	}
+	l = p.interpret(l)
 	if outcome, why := p.judge(l); outcome != "" {
 		p.withhold(l, outcome, why)
 		return
@@ -123,12 +130,17 @@ func (p *Pull) judge(l Loaded) (_ Outcome, why string) {
 func (p *Pull) withhold(l Loaded, outcome Outcome, why string) {
 	cmd := l.Command
 	p.record(cmd, outcome, why)
+	if cmd.Pushed && p.droppedBy(l.Entry) == forge.Cancel {
+		p.noteCommit(cmd)
+	}
 	switch {
 	case outcome == Unreadable:
 		p.enqueue(ledger.Notice{Text: "a webhook was not delivered, because " + why})
 	case outcome == Refused:
 		n := ledger.Notice{Text: Subject(cmd) + " was refused, and nothing ran: " + why}
-		if cmd.Name == forge.Apply {
+		if cmd.Unparsed {
+			n.Text += ". " + textUnparsed
+		} else if cmd.Name == forge.Apply {
 			n.User = cmd.User
 			p.suspect(CheckApply)
 		}
@@ -179,6 +191,9 @@ func (a Answered) apply(p *Pull) {
 		j.stage = handled
 	}
 	p.reportRejection(j.Command, a.Rejection)
+	if a.Answer == Started && a.Entry != nil {
+		p.noteCommit(j.Command)
+	}
 	switch {
 	case a.Entry != nil && a.Answer != NoAnswer:
 		if j.Name == ledger.NameClose { // Atlantis does not repeat a clean-up that fails

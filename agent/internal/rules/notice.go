@@ -46,6 +46,9 @@ func Comment(n ledger.Notice, now time.Time) string {
 
 // Subject names a command in a notice.
 func Subject(cmd ledger.Command) string {
+	if cmd.Summary() == ledger.NameComment {
+		return "the comment by " + forge.Literal(cmd.User)
+	}
 	return "the " + cmd.Name + " requested by " + forge.Literal(cmd.User)
 }
 

@@ -36,6 +36,7 @@ type Config struct {
 	Nonce        string // unique to this ownership
 	Executable   string // Atlantis's --executable-name
 	PolicyChecks bool
+	Tested       bool // this version of Atlantis parses comments as the agent does
 	KeyOf        func(compat.ProjectStatus) lockcluster.Key
 }
 
@@ -144,7 +145,7 @@ func (p *Pull) Gate() Gate {
 	s, writer := &p.State, p.flight.writer()
 	return Gate{
 		Open:      s.Ownership == p.Fence.Revision && p.Phase != Gone,
-		Unlocking: p.flight.owes(is(forge.Unlock, ledger.NameClose)) || p.flight.owes(isRequest),
+		Unlocking: p.flight.owes(is(forge.Unlock, ledger.NameClose)) || p.flight.owes(isRequest) || p.flight.owes(isUnparsed),
 		Probing:   p.flight.owes(is(forge.Unlock)) && len(s.Queue.Waits)+len(s.Todo) > 0,
 		Queueing:  writer != nil && isPlan(writer.Command) && writer.stage == owesResult && !s.Closed,
 		Applying:  p.flight.owes(ledger.Command.ChangesState),

@@ -49,7 +49,7 @@ func supersede(list []ledger.Command, cmd ledger.Command, projects []compat.Proj
 // recordPlan keeps the command of a stored plan: its arguments, such as -target, are stored nowhere else.
 func (p *Pull) recordPlan(cmd ledger.Command, projects []compat.ProjectStatus) {
 	s := &p.State
-	if s.ApplyUnknown && !isOwn(cmd) && !cmd.Pushed && cmd.Received > s.InterruptedAt { // a person has taken over
+	if s.ApplyUnknown && !isOwn(cmd) && !cmd.Pushed && !cmd.Revised && cmd.Received > s.InterruptedAt { // a person has taken over
 		s.ApplyUnknown, s.Todo = false, nil
 	}
 	s.NeedsPlan, s.NeededPlan, cmd.Why, cmd.Tries = "", "", "", 0

@@ -149,7 +149,7 @@ func (r *process) claim(p *pull) {
 	p.owner, p.successor, p.fence = r, r.Name, r.w.commit()
 	r.ownerships = append(r.ownerships, &ownership{at: r, pull: p, Pull: rules.Pull{Config: rules.Config{
 		Fence: ledger.Fence{Pull: p.id, Revision: p.fence}, Self: r.Name, Nonce: strconv.FormatUint(p.fence, 10) + ".",
-		Executable: forge.DefaultExecutable, PolicyChecks: r.w.policies,
+		Executable: forge.DefaultExecutable, PolicyChecks: r.w.policies, Tested: !r.w.untested,
 		KeyOf: func(p compat.ProjectStatus) lockcluster.Key { return keyOf(p.RepoRelDir) },
 	}}})
 	r.w.claimed(p)
@@ -275,6 +275,10 @@ func (o *ownership) perform(effect rules.Effect) rules.Event {
 		p.owner, p.fence, p.state = nil, 0, ledger.State{}
 	case rules.Send:
 		return rules.Answered{Entry: e.Entry, Answer: o.send(e)}
+	case rules.Relay:
+		p.request(e.Entry.Revision).deliveries++
+		w.note(p, "reply")
+		return rules.Relayed{Entry: &e.Entry, Answer: rules.Handled}
 	case rules.Post, rules.FailChecks:
 		o.calls = append(o.calls, &forgeCall{effect: e, due: w.now.Add(w.forgeDelay)})
 	case rules.StopFailing:
@@ -309,10 +313,13 @@ func (o *ownership) send(e rules.Send) rules.Answer {
 		c.script = o.pull.request(e.Entry.Revision).script
 	}
 	w.delivered(c, e.Entry)
+	if c.Unparsed {
+		c.Command.Command = o.pull.request(e.Entry.Revision).meaning
+	}
 	answer := rules.Handled
 	if c.Name == ledger.NameClose {
 		clear(r.files(o.pull).plans)
-	} else if c.ending != notAllowed {
+	} else if c.ending != notAllowed && c.Name != "" {
 		answer = rules.Started
 		c.start()
 	}

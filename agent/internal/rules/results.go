@@ -56,6 +56,9 @@ func (p *Pull) attribute(j *job, s Stored) {
 	p.recordResult(j.Command, projects, s)
 	checks := isPlan(j.Command) && p.PolicyChecks && len(p.flight.blocked) == 0 // none follows an error
 	switch {
+	case j.Unparsed: // it may have been a plan
+		p.State.PlannedAt = max(p.State.PlannedAt, s.Index)
+		p.loseTrack()
 	case j.Targeted() && len(projects) == 0: // a typo, after which Atlantis writes the status back
 		p.fail(s.Index)
 	case isPlan(j.Command) && j.stage == owesResult:
@@ -174,7 +177,7 @@ func (p *Pull) land(s Status) {
 // leftNoResult reports whether an ended job has not done what a waiting apply may depend on.
 func (j job) leftNoResult(s Status) bool {
 	switch {
-	case j.stage != owesResult && (j.stage != handled || j.Pushed): // Atlantis ignores updates such as a new title
+	case j.stage != owesResult && (j.stage != handled || j.Pushed || j.Unparsed): // Atlantis ignores updates such as a new title, and prose
 		return false
 	case is(forge.Import, forge.State)(j.Command): // on success they write only to discard a plan
 		return slices.ContainsFunc(selected(j.Command, s.Projects), ledger.HasPlan)

@@ -41,6 +41,8 @@ func (w *world) act(p *pull) {
 		p.push(w.randomScript())
 	case n < 9:
 		p.comment("plan"+target+pick(w, "", fmt.Sprint(" -- -var=", w.index)), w.randomScript())
+	case n == 9:
+		p.unparsed(pick(w, "paln", "apply"+target), w.randomScript())
 	case n < 16:
 		p.comment("apply"+target, w.randomScript())
 	case n < 19:
@@ -105,7 +107,7 @@ func simulate(seed uint64, log *strings.Builder) *world {
 	defer w.stop()
 	w.log, w.stalls = log, pick(w, 0, 0.05, 0.2)
 	w.autoplan, w.policies, w.procfs = w.rng.IntN(4) > 0, w.rng.IntN(2) > 0, w.rng.IntN(10) > 0
-	w.usual.preHook = w.seconds(0, 3)
+	w.usual.preHook, w.untested = w.seconds(0, 3), w.rng.IntN(2) > 0
 	w.open("p", "shared")
 	w.open("q", "shared")
 	w.open("x", "y")

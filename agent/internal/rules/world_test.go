@@ -31,6 +31,7 @@ type world struct {
 	pulls       []*pull
 
 	autoplan, policies, procfs bool
+	untested                   bool
 	usual                      script  // also that of the agent's own commands
 	stalls                     float64 // probability that the executor waits a step before its next action
 	freeze                     string
@@ -56,6 +57,7 @@ type request struct {
 	ledger.Command
 	script     script
 	deliveries int
+	meaning    forge.Command // of an unparsed comment, to an untested Atlantis
 }
 
 func newWorld(seed uint64) *world {

@@ -44,7 +44,7 @@ func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) 
 	}
 	cmd := h.Manager.CommandOf(webhook.Forge, event)
 	relabels := event.Labels != nil && len(h.Manager.PriorityLabels) > 0
-	if event.Number == 0 || event.Action == forge.Other && !relabels && !event.Reopened || cmd.Name == "" {
+	if event.Number == 0 || event.Action == forge.Other && !relabels && !event.Reopened || !h.Manager.NeedsOwner(cmd) {
 		// Atlantis ignores it or replies with its help. It gets exactly what was parsed.
 		r.Header = settings.Forges.Header(webhook)
 		h.proxy(h.local).ServeHTTP(w, withBody(r, webhook.Body))
