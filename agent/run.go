@@ -26,6 +26,7 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/owner"
 	"github.com/lockcluster/lockcluster/agent/internal/peer"
 	"github.com/lockcluster/lockcluster/agent/internal/vcs"
+	"github.com/lockcluster/lockcluster/internal/reload"
 )
 
 const (
@@ -39,7 +40,7 @@ type replica struct {
 	Config
 	settings     child.Settings
 	membership   child.Membership
-	certificate  *tls.Certificate // for users, or nil
+	certificate  func() tls.Certificate // for users, or nil
 	listener     net.Listener
 	registry     *prometheus.Registry
 	archives     *archive.Store
@@ -68,11 +69,14 @@ func Run(ctx context.Context, cfg Config) error {
 	r := &replica{Config: cfg, settings: settings, registry: prometheus.NewRegistry()}
 	r.registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: "lockcluster_agent"}))
 	if settings.CertFile != "" {
-		certificate, err := tls.LoadX509KeyPair(settings.CertFile, settings.KeyFile)
-		if err != nil {
+		files := &reload.Files[tls.Certificate]{
+			Paths: []string{settings.CertFile, settings.KeyFile}, Log: r.Log,
+			Parse: func(texts [][]byte) (tls.Certificate, error) { return tls.X509KeyPair(texts[0], texts[1]) },
+		}
+		if _, err := files.Get(); err != nil {
 			return invalid("load Atlantis's --ssl-cert-file and --ssl-key-file: %w", err)
 		}
-		r.certificate = &certificate
+		r.certificate = files.Current
 	}
 	store, err := cfg.connect()
 	if err != nil {

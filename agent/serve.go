@@ -31,11 +31,7 @@ func (r *replica) serve(ctx, alive context.Context) error {
 	defer server.Close()
 	if err == nil {
 		work.Go(func() { r.manager.Run(working) })
-		var users func() tls.Certificate
-		if r.certificate != nil {
-			users = func() tls.Certificate { return *r.certificate }
-		}
-		listener := r.peers.Listen(server, r.listener, users)
+		listener := r.peers.Listen(server, r.listener, r.certificate)
 		go func() { _ = server.Serve(listener) }()
 		r.Log.Info("serving Atlantis", "listen", r.listener.Addr().String(), "advertise", r.manager.Self.Address, "atlantis_pid", r.process.PID())
 		select {
