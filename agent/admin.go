@@ -164,7 +164,7 @@ func (a Admin) Pulls(ctx context.Context) ([]Pull, error) {
 	}
 	pulls := []Pull{}
 	for _, id := range known(v) {
-		r := pullRecords{id, states[id], slices.Contains(unreadable, id), statuses[id], waits[id]}
+		r := pullRecords{id, states[id], slices.Contains(unreadable, id), statuses[id], waitsOf(waits, id)}
 		pulls = append(pulls, r.summary(v))
 	}
 	return pulls, nil
@@ -244,6 +244,11 @@ func (a Admin) waits(ctx context.Context, lock string) (map[ledger.PullID][]Wait
 		}
 	}
 	return waits, err
+}
+
+// waitsOf includes the requests without a host, as on a forge with aliases.
+func waitsOf(waits map[ledger.PullID][]Wait, id ledger.PullID) []Wait {
+	return slices.Concat(waits[id], waits[ledger.PullID{Repo: id.Repo, Number: id.Number}])
 }
 
 func describe(p Pull, s *ledger.State, takenOver bool, status ledger.Status) (state, reason string) {

@@ -96,7 +96,22 @@ func (a Admin) locate(ctx context.Context, name string) (ledger.PullID, error) {
 		id, _, err = a.find(ctx, name)
 	}
 	if errors.Is(err, ErrUnknownPull) { // it may hold a lock without a host
-		return choose(ids, name)
+		return a.hostless(ctx, ids, name)
+	}
+	return id, err
+}
+
+// hostless chooses among the owners of locks, and takes the host from a lock's value if it has one.
+func (a Admin) hostless(ctx context.Context, ids []ledger.PullID, name string) (ledger.PullID, error) {
+	id, err := choose(ids, name)
+	if err != nil {
+		return id, err
+	}
+	status, err := a.store.Status(ctx, id)
+	for _, l := range status.Locks {
+		if holder, ok := ledger.HolderOf(&l); ok {
+			return holder, nil
+		}
 	}
 	return id, err
 }
@@ -169,7 +184,7 @@ func (a Admin) recordsOf(ctx context.Context, id ledger.PullID) (pullRecords, er
 		if err != nil {
 			return r, err
 		}
-		r.waits = append(r.waits, waits[id]...)
+		r.waits = append(r.waits, waitsOf(waits, id)...)
 	}
 	r.status, err = a.store.Status(ctx, id)
 	return r, err

@@ -57,6 +57,14 @@ func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) 
 	if err := entry.Pull.Validate(); err != nil {
 		return reject("invalid", http.StatusBadRequest, err)
 	}
+	unconfirmed := func(err error) string {
+		h.Manager.ReportUnconfirmed(entry.Pull, event.Template, cmd, err)
+		return reject("unavailable", http.StatusServiceUnavailable, fmt.Errorf("the lock cluster did not confirm the webhook: %w", err))
+	}
+	entry.Pull, err = h.Manager.Identify(ctx, entry.Pull)
+	if err != nil {
+		return unconfirmed(err)
+	}
 	h.Manager.Mirror.Read(func(v *ledger.View) { err = v.Admits(entry.Pull, len(body)) })
 	if err != nil {
 		h.Manager.ReportUnconfirmed(entry.Pull, event.Template, cmd, err)
@@ -67,8 +75,7 @@ func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) 
 		_, _ = io.WriteString(w, "Ignoring a duplicate of a pending or recent delivery\n")
 		return "duplicate"
 	case err != nil:
-		h.Manager.ReportUnconfirmed(entry.Pull, event.Template, cmd, err)
-		return reject("unavailable", http.StatusServiceUnavailable, fmt.Errorf("the lock cluster did not confirm the webhook: %w", err))
+		return unconfirmed(err)
 	}
 	_, _ = io.WriteString(w, "Processing...\n")
 	return "stored"

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"github.com/lockcluster/lockcluster"
@@ -57,7 +56,7 @@ func (h *Handler) deleteLock(w http.ResponseWriter, r *http.Request) {
 		}
 		return err
 	}
-	id, isPull := ledger.PullOf(lock.Owner)
+	id, isPull := ledger.PullOfLock(lock.Owner, lock.Value)
 	if !isPull {
 		local.ServeHTTP(w, r)
 		return
@@ -97,7 +96,7 @@ func (h *Handler) api(w http.ResponseWriter, r *http.Request) {
 		h.withoutPull(w, r, applies)
 		return
 	}
-	id := ledger.PullID{Host: h.hostOf(request.Type), Repo: request.Repository, Number: request.PR}
+	id := h.Manager.PullAt(r.Context(), apiForges[request.Type], request.Repository, request.PR)
 	h.atOwner(w, r, id, applies, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !applies || !h.refuseFrozen(w, r, &request) { // again: it may have waited for its turn
 			local.ServeHTTP(w, r)
@@ -163,34 +162,18 @@ func (h *Handler) refuseFrozen(w http.ResponseWriter, r *http.Request, request *
 	return true
 }
 
-// hostOf returns the host of the forge of a type as the API names it, or of the only forge.
-func (h *Handler) hostOf(forgeType string) string {
-	all := h.Manager.Settings.Forges
-	var hosts []string
-	for name, account := range map[string]*forge.Account{
-		"Github": all.GitHub, "Gitlab": all.GitLab, "Gitea": all.Gitea, "Bitbucket": all.Bitbucket, "AzureDevops": all.Azure,
-	} {
-		if account == nil || !strings.HasPrefix(forgeType, name) && forgeType != "" {
-			continue
-		}
-		base := account.BaseURL
-		if !strings.Contains(base, "://") {
-			base = "https://" + base
-		}
-		if u, err := url.Parse(base); err == nil {
-			hosts = append(hosts, strings.TrimPrefix(u.Hostname(), "api."))
-		}
-	}
-	if len(hosts) != 1 {
-		return ""
-	}
-	return hosts[0]
+// apiForges has the forges by their names in Atlantis's API.
+var apiForges = map[string]forge.Kind{
+	"Github": forge.GitHub, "Gitlab": forge.GitLab, "Gitea": forge.Gitea,
+	"BitbucketCloud": forge.BitbucketCloud, "BitbucketServer": forge.BitbucketServer, "AzureDevops": forge.Azure,
 }
 
 // atOwner serves a request with local if this replica owns the pull request, and otherwise passes it to the owner.
 func (h *Handler) atOwner(w http.ResponseWriter, r *http.Request, id ledger.PullID, applies bool, local http.Handler) {
-	if id.Host == "" { // a lock from the command line
-		id.Host = h.hostOf("")
+	id, err := h.Manager.Identify(r.Context(), id)
+	if err != nil {
+		fail(w, r, err.Error(), http.StatusServiceUnavailable)
+		return
 	}
 	if err := id.Validate(); err != nil {
 		fail(w, r, err.Error(), http.StatusBadRequest)

@@ -6,9 +6,6 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"testing"
-
-	"github.com/lockcluster/lockcluster/agent/internal/forge"
-	"github.com/lockcluster/lockcluster/agent/internal/owner"
 )
 
 func TestFirstOfSkipsFailingTargets(t *testing.T) {
@@ -34,22 +31,6 @@ func TestFirstOfSkipsFailingTargets(t *testing.T) {
 		body, _ := io.ReadAll(resp.Body)
 		if _ = resp.Body.Close(); resp.StatusCode != want || string(body) != "atlantis.example/jobs/1/ws" {
 			t.Errorf("got %d %q, want %d and the original host and path", resp.StatusCode, body, want)
-		}
-	}
-}
-
-func TestHostOfAnAPIRequest(t *testing.T) {
-	h := &Handler{Config: Config{Manager: &owner.Manager{}}}
-	h.Manager.Settings.Forges = forge.Accounts{
-		GitHub:    &forge.Account{BaseURL: "github.example:8443"},
-		GitLab:    &forge.Account{BaseURL: "https://gitlab.example/prefix"},
-		Bitbucket: &forge.Account{BaseURL: "https://api.bitbucket.org"},
-	}
-	for forgeType, want := range map[string]string{
-		"Github": "github.example", "Gitlab": "gitlab.example", "BitbucketCloud": "bitbucket.org", "Gitea": "", "": "",
-	} {
-		if got := h.hostOf(forgeType); got != want {
-			t.Errorf("%q: got %q, want %q", forgeType, got, want)
 		}
 	}
 }
