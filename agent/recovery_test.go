@@ -43,7 +43,7 @@ func (f *fleet) openPlanned(project string) *atlantistest.Pull {
 func (f *fleet) holdApplyOf(p *atlantistest.Pull, project string) *atlantistest.Hold {
 	f.t.Helper()
 	hold := f.Hold(atlantistest.Apply, project)
-	p.Comment("atlantis apply")
+	p.Comment("atlantis apply -d " + project)
 	hold.Wait()
 	return hold
 }
@@ -83,7 +83,7 @@ func TestRecoveryKeepsPullRequests(t *testing.T) {
 	running.SkipTo(textCheckApply)
 	running.Comment("atlantis apply").ExpectNotice("was refused")
 
-	holder.Comment("atlantis apply").Expect("Apply complete!")
+	holder.Comment("atlantis apply -d held").Expect("Apply complete!")
 	holder.Close()
 	f.expectHandoff(waiter, "held")
 	f.ExpectApplied(unknown.Change("unknown"), running.Change("running"), holder.Change("held"))
@@ -99,7 +99,7 @@ func TestRestoreKeepsPullRequests(t *testing.T) {
 	f, holder, waiter := disasterFleet(t, 1)
 	backup := filepath.Join(t.TempDir(), "backup")
 	f.run("cluster", "snapshot", "save", backup)
-	holder.Comment("atlantis apply").Expect("Apply complete!")
+	holder.Comment("atlantis apply -d held").Expect("Apply complete!")
 	unknown := f.openPlanned("unknown")
 	apply := f.holdApplyOf(unknown, "unknown")
 	f.replica("a").Kill()
@@ -118,7 +118,7 @@ func TestRestoreKeepsPullRequests(t *testing.T) {
 	f.expectPlanCount(plans)
 
 	f.expectTurn(waiter.Comment("atlantis plan"), "held")
-	waiter.Comment("atlantis apply").Expect("Apply complete!")
+	waiter.Comment("atlantis apply -d held").Expect("Apply complete!")
 	f.ExpectApplied(holder.Change("held"), unknown.Change("unknown"), waiter.Change("held"))
 	if !strings.Contains(out, "With agents") {
 		t.Errorf("restore does not mention the agents:\n%s", out)
