@@ -150,6 +150,9 @@ func (a *app) recover(ctx context.Context, dataDir, keyFile string, left []clust
 	})
 }
 
+const agentsAfterRecovery = "With agents: waiting webhooks and all plans are discarded. Unknown applies, queues and histories are kept.\n" +
+	"Each pull request gets a notice, and is planned again where that is safe. Leave the agents running."
+
 // table writes the plan for a person.
 func (v recoverView) table(w io.Writer) {
 	t := newTable(w, "NODE", "RAFT UNTIL NOW", "RAFT FROM NOW ON")
@@ -175,6 +178,7 @@ func (v recoverView) table(w io.Writer) {
 		written = ", written " + shortTime(v.WrittenAt)
 	}
 	say(w, "\n%s goes on alone. Its data ends at log index %d of term %d%s.\n", visible(v.NodeID), v.LastIndex, v.LastTerm, written)
+	say(w, "%s\n", agentsAfterRecovery)
 	if others := visible(strings.Join(lost, " and ")); others == "" {
 		say(w, "\nSUSPECTED LOSSES\nAll changes after that.\n")
 	} else {

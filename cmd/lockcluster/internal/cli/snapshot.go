@@ -246,6 +246,9 @@ FILE - is standard input, and needs --yes.`,
 	})
 }
 
+const agentsAfterRestore = "With agents: waiting webhooks and all plans are discarded, and a person must plan each pull request again.\n" +
+	"If all nodes and agents are upgraded, each gets a notice and leaves its queues; unknown applies and histories are kept."
+
 func (a *app) restore(ctx context.Context, c *connection, path string, yes bool) error {
 	f, b, err := a.openBackup(path)
 	if err != nil {
@@ -264,6 +267,7 @@ func (a *app) restore(ctx context.Context, c *connection, path string, yes bool)
 		say(a.Err, "The cluster has %s at log index %d%s.\nAll of it will be replaced by the backup's %s of log index %d.\n",
 			counts(s.Locks, s.CommandLocks, s.Documents, ", ", " and "), s.CommitIndex, note,
 			counts(b.Locks, b.CommandLocks, b.Documents, ", ", " and "), b.Index)
+		say(a.Err, "%s\n", agentsAfterRestore)
 		if err := a.confirm(adviceYes); err != nil {
 			return err
 		}
@@ -276,6 +280,9 @@ func (a *app) restore(ctx context.Context, c *connection, path string, yes bool)
 	return a.print(info, func(w io.Writer) {
 		say(w, "restored %s at log index %d; its fencing tokens are of epoch %d from now on\n",
 			counts(b.Locks, b.CommandLocks, b.Documents, ", ", " and "), info.Index, info.Epoch)
+		if yes {
+			say(w, "%s\n", agentsAfterRestore)
+		}
 	})
 }
 
