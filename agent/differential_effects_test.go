@@ -16,25 +16,26 @@ import (
 	"github.com/lockcluster/lockcluster/internal/fakeforge"
 )
 
-// intendedDifference is something that the agents deliberately do otherwise than Atlantis alone.
-type intendedDifference struct {
-	want []string // texts in the effects under the agents
-}
-
-// compareEffects ends the scenario at its first difference, from which later ones would follow.
+// compareEffects ends the scenario at its first unintended difference, from which later ones would follow.
 func compareEffects(t *testing.T, title string, st step, alone, moved outcome) {
 	t.Helper()
-	for _, text := range st.want {
-		if !strings.Contains(alone.String(), text) {
-			t.Errorf("%s: the scenario does not work on Atlantis alone: %q is not in:\n%s", title, text, alone)
-		}
+	var problem string
+	switch {
+	case !alone.shows(st.want):
+		problem = fmt.Sprintf("does not have the effects %q on Atlantis alone", st.want)
+	case st.intended == "" && alone.String() != moved.String():
+		problem = "differs"
+	case st.intended == "":
+		return
+	case alone.lasting().String() != moved.lasting().String():
+		problem = "differs in applies, merges or locks"
+	case !moved.shows(st.instead) || alone.shows(st.instead):
+		problem = fmt.Sprintf("does not differ as intended, by the effects %q", st.instead)
+	default:
+		t.Logf("%s differs as intended: %s", title, st.intended)
+		return
 	}
-	if len(st.want) == 0 && len(alone.effects) > 0 {
-		t.Errorf("%s: expected no effect on Atlantis alone, got:\n%s", title, alone)
-	}
-	if alone.String() != moved.String() {
-		t.Fatalf("%s differs.\n=== Atlantis alone:\n%s\n=== Under the agents:\n%s", title, alone, moved)
-	}
+	t.Fatalf("%s %s.\n--- Atlantis alone:\n%s\n--- Under the agents:\n%s", title, problem, alone, moved)
 }
 
 // outcome is what a step has caused, and the locks after it.
@@ -45,6 +46,22 @@ type outcome struct {
 
 func (o outcome) String() string {
 	return fmt.Sprintf("%s\nlocks: %v", strings.Join(o.effects, "\n"), o.locks)
+}
+
+// shows reports whether the outcome contains all texts, or for none, whether it has no effects.
+func (o outcome) shows(texts []string) bool {
+	if len(texts) == 0 {
+		return len(o.effects) == 0
+	}
+	return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(o.String(), text) })
+}
+
+// lasting returns the part that no intended difference may change.
+func (o outcome) lasting() outcome {
+	o.effects = slices.DeleteFunc(slices.Clone(o.effects), func(effect string) bool {
+		return !strings.HasPrefix(effect, "applied: ") && !strings.HasSuffix(effect, "state: merged")
+	})
+	return o
 }
 
 // listedLock is an entry of /api/locks.

@@ -30,7 +30,7 @@ workflows:
       - apply
 `
 
-// commandScenarios need policy checks to be enabled.
+// commandScenarios need all commands, policy checks and the API.
 var commandScenarios = []scenario{
 	lifecycle,
 	{name: "apply-again", steps: []step{
@@ -47,10 +47,10 @@ var commandScenarios = []scenario{
 		says("atlantis help", "Usage:"),
 		says("atlantis plan --nonsense", "unknown flag"),
 		says("Looks good to me"),
-		says("atlantis cancel", "Cancelled"),
 		says("atlantis unlock", "unlocked", "locks: []"),
-		says("atlantis apply", "Apply"),
+		says("atlantis apply", "plan file is missing").differsBy(planEndsWithLock, "Ran Apply for 0 projects", "atlantis/apply: pending, 0/2"),
 		says("atlantis plan -d b -- -destroy", "1 to destroy"),
+		redelivers("1 to destroy").differsBy(webhookRunsOnce),
 		says("atlantis apply -d b", "applied: b@destroyed"),
 	}},
 	{name: "reopen", steps: []step{
@@ -70,7 +70,56 @@ var commandScenarios = []scenario{
 		opens(edits("v1", "a", "b"), "Ran Plan for 2 projects"),
 		discards("**discarded**"),
 		says("atlantis apply -d a", "atlantis/apply: failure"),
+		says("atlantis apply -d b", "applied: b@v1", "atlantis/apply: failure, 1/2").differsBy(planEndsWithLock, "atlantis/apply: pending, 1/2"),
+	}},
+	{name: "api", files: repoConfig("projects: [dir: a, dir: b]"), steps: []step{
+		opens(edits("v1", "a", "b"), "planned: a@v1"),
+		callsAPI("/api/plan", "response: 200", "planned: a@v1"),
+		callsAPI("/api/apply", "response: 200", "applied: a@v1"),
+		says("atlantis plan", "planned: b@v1"),
 		says("atlantis apply -d b", "applied: b@v1"),
+	}},
+	{name: "cancel", server: "repo_locks: {mode: disabled}", steps: []step{
+		opens(edits("v1", "a", "b"), "2/2 projects planned"),
+		says("atlantis cancel", "Cancelled"),
+		says("atlantis plan", "operation cancelled").differsBy(cancelStaysOnReplica, "2/2 projects planned"),
+		says("atlantis plan", "2/2 projects planned").differsBy(cancelStaysOnReplica, "operation cancelled"),
+	}},
+	{name: "mistakes", files: edits("base", "b"), steps: []step{
+		opens(joinFiles(edits("v1", "a"), repoConfig("projects: 7")), "Plan Error"),
+		says("atlantis apply", "parsing atlantis.yaml").differsBy(cloneNeedsResult, "atlantis/apply: failure", "file does not exist"),
+		pushes(repoConfig("projects: [dir: a, dir: b]"), "planned: a@v1"),
+		says("atlantis apply -d b", "atlantis/apply: failure"),
+		says("atlantis plan -d typo", "does not exist"),
+		says("atlantis plan -p typo", "Plan Error"),
+		says("atlantis apply -d a", "applied: a@v1"),
+	}},
+	{name: "older-lock", files: joinFiles(edits("base", "b"), repoConfig("automerge: true\nprojects: [dir: a, dir: b]")), steps: []step{
+		opens(edits("v1", "a"), "planned: a@v1"),
+		says("atlantis plan -d b", "planned: b@base"),
+		pushes(edits("v2", "a"), "planned: a@v2"),
+		says("atlantis apply", "applied: a@v2", "state: merged"),
+	}},
+	{name: "all-or-nothing", files: repoConfig("automerge: true\nprojects: [dir: a, dir: b]"), steps: []step{
+		opens(edits("v1", "a"), "planned: a@v1"),
+		opens(edits("v2", "a", "b"), "locked by", "not saved").onSecond(),
+		says("atlantis apply", "state: merged"),
+		says("atlantis plan", "2/2 projects planned").onSecond(),
+		says("atlantis apply", "state: merged").onSecond(),
+	}},
+	{name: "artifacts", files: repoConfig(`projects: [{dir: a, workflow: build}]
+workflows:
+  build:
+    plan:
+      steps:
+      - run: mkdir -p out/empty && cd out && echo code >'ü b' && chmod 500 'ü b' && ln 'ü b' hard && ln -s ../main.tf near && ln -s /bin/sh far
+      - run: ln -s missing out/dangling && touch -t 200102030405 out/hard && echo '# edited' >>main.tf
+    apply:
+      steps:
+      - run: find out -printf '%p %M %l\n' | sort && date -r out/hard && git status --short && git fetch -q origin && rig-step apply
+`), steps: []step{
+		opens(edits("v1", "a"), "1/1 projects planned"),
+		says("atlantis apply -d a", "out/empty", "2001", "M main.tf", "applied: a@v1"),
 	}},
 	{name: "lock-conflict", steps: []step{
 		opens(edits("v1", "a"), "planned: a@v1"),
@@ -136,7 +185,7 @@ workflows: {strict: {policy_check: {steps: [run: echo 1 failure]}}}`),
 	{name: "automerge", files: repoConfig("automerge: true\nprojects: [{name: a, dir: a}, {name: b, dir: b, depends_on: [a]}]"), steps: []step{
 		opens(edits("v1", "a", "b"), "Ran Plan for 2 projects"),
 		says("atlantis apply -p b", "dependencies"),
-		says("atlantis apply -p a", "applied: a@v1", "1/2 projects applied"),
+		says("atlantis apply -p a", "applied: a@v1"),
 		says("atlantis apply", "applied: b@v1", "state: merged", "locks: []"),
 	}},
 	{name: "requirements", server: "apply_requirements: [approved, mergeable]", steps: []step{
@@ -176,6 +225,14 @@ var mergeCheckout = scenario{name: "undiverged", server: "apply_requirements: [u
 	says("atlantis apply", "2 added", "applied: a@v2"),
 }}
 
+// silence needs --silence-no-projects, as where several installations serve one repository.
+var silence = scenario{name: "silence", files: repoConfig("projects: [dir: a]"), steps: []step{
+	opens(edits("v1", "elsewhere"), "0/0"),
+	says("atlantis apply", "atlantis/apply: success"),
+	says("atlantis plan", "0/0"),
+	says("atlantis apply", "atlantis/apply: success"),
+}}
+
 // sharedState keeps the state of project a outside the clone.
 var sharedState = fakeforge.Files{"a/backend.tf": `terraform {
   backend "local" {
@@ -196,31 +253,33 @@ var terraformScenarios = []scenario{
 	{name: "import-and-state-rm", files: sharedState, steps: []step{
 		opens(edits("v1", "a"), "1 to add, 0 to change, 0 to destroy"),
 		says("atlantis import -d a terraform_data.change existing", "Import successful!"),
-		says("atlantis apply", "Apply"),
+		says("atlantis apply", "Ran Apply for 0 projects"),
 		says("atlantis plan", "id=existing"),
 		says("atlantis state rm -d a terraform_data.change", "Successfully removed 1"),
 		says("atlantis plan", "1 to add, 0 to change, 0 to destroy"),
 		says("atlantis apply", "applied: a@v1"),
 	}},
-	{name: "provider-cache", files: wrapperCaching(`$OWN_CACHE`), steps: []step{
-		opens(edits("v1", "a"), "1 to add"),
-		says("atlantis apply", "applied: a@v1", "DIR/data/volume/providers/example.com"),
+	{name: "provider-cache", files: cachingWrapper, steps: []step{
+		opens(edits("v1", "a"), "1 to add", "DIR/data/volume/providers/example.com"),
+		says("atlantis apply", "applied: a@v1"),
+		says("atlantis plan", "No changes."),
+		pushes(edits("v2", "a"), "1 to add"),
+		says("atlantis apply", "applied: a@v2"),
 	}},
 }
 
-// wrapperCaching returns a repository whose wrapper around Terraform keeps providers in dir. An apply prints the provider's location.
-func wrapperCaching(dir string) fakeforge.Files {
-	return joinFiles(sharedState, fakeforge.Files{
-		"a/provider.tf": atlantistest.RequireProvider,
-		"wrapper":       `export TF_PLUGIN_CACHE_DIR="` + dir + `" TF_CLI_ARGS=-no-color; mkdir -p "$TF_PLUGIN_CACHE_DIR"; exec terraform "$@"`,
-	}, repoConfig(`projects: [{dir: a, workflow: wrapped}]
+// cachingWrapper is a repository whose wrapper around Terraform has its own provider cache. The first plan prints the provider's location.
+var cachingWrapper = joinFiles(sharedState, fakeforge.Files{
+	"a/provider.tf": atlantistest.RequireProvider,
+	"wrapper":       `export TF_PLUGIN_CACHE_DIR="$OWN_CACHE" TF_CLI_ARGS=-no-color; mkdir -p "$TF_PLUGIN_CACHE_DIR"; exec terraform "$@"`,
+}, repoConfig(`projects: [{dir: a, workflow: wrapped}]
 workflows:
   wrapped:
     plan:
       steps:
-      - run: sh ../wrapper init >/dev/null && sh ../wrapper plan -out "$PLANFILE"
+      - run: test -d .terraform || first=1; sh ../wrapper init >/dev/null && if [ "$first" ]; then readlink .terraform/providers/*/*/*/*/*; fi
+      - run: sh ../wrapper plan -out "$PLANFILE"
     apply:
       steps:
-      - run: sh ../wrapper apply "$PLANFILE" && readlink .terraform/providers/*/*/*/*/*
+      - run: sh ../wrapper apply "$PLANFILE"
 `))
-}

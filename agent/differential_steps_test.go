@@ -16,7 +16,8 @@ type step struct {
 	// want are texts in its effects on Atlantis alone, so that two equal failures do not pass. Without any it must have no effect.
 	want     []string
 	pull     int // 0 is the scenario's first pull request
-	intended *intendedDifference
+	intended intendedDifference
+	instead  []string // like want, under the agents
 }
 
 // onSecond directs the step at the scenario's second pull request.
@@ -35,8 +36,8 @@ func (st step) after(change func(*stage)) step {
 	return st
 }
 
-func (st step) differsBy(d *intendedDifference) step {
-	st.intended = d
+func (st step) differsBy(d intendedDifference, instead ...string) step {
+	st.intended, st.instead = d, instead
 	return st
 }
 
@@ -69,6 +70,10 @@ func says(comment string, want ...string) step {
 
 func closes(want ...string) step { return sends("close", (*fakeforge.Pull).Close, want...) }
 
+func redelivers(want ...string) step {
+	return step{name: "redeliver", want: want, do: func(s *stage) { s.send(s.rig.Forge.Deliveries()[s.deliveries-1].Event) }}
+}
+
 // discards presses "Discard" on the page of the repository's first lock.
 func discards(want ...string) step {
 	return step{name: "discard", want: want, do: func(s *stage) {
@@ -76,16 +81,24 @@ func discards(want ...string) step {
 		if len(locks) == 0 {
 			s.t.Fatal("there is no lock to discard")
 		}
-		s.request(http.MethodDelete, "/locks?id="+url.QueryEscape(url.PathEscape(locks[0].Name)))
+		s.request(http.MethodDelete, "/locks?id="+url.QueryEscape(url.PathEscape(locks[0].Name)), "")
 	}}
 }
 
 func requests(method, route string, want ...string) step {
-	return step{name: method + " " + route, want: want, do: func(s *stage) { s.request(method, route) }}
+	return step{name: method + " " + route, want: want, do: func(s *stage) { s.request(method, route, "") }}
 }
 
-func (s *stage) request(method, route string) {
+// callsAPI requests a command for project a of a pull request on GitHub.
+func callsAPI(route string, want ...string) step {
+	return step{name: route, want: want, do: func(s *stage) {
+		s.request(http.MethodPost, route, fmt.Sprintf(
+			`{"Repository": %q, "Ref": "change-%d", "PR": %[2]d, "Type": "Github", "Paths": [{"Directory": "a"}]}`, s.repo.Name, s.pull.Number))
+	}}
+}
+
+func (s *stage) request(method, route, payload string) {
 	s.t.Helper()
-	status, body := call(s.t, method, s.url(route), nil, "")
+	status, body := call(s.t, method, s.url(route), http.Header{"X-Atlantis-Token": {apiSecret}}, payload)
 	s.responses = append(s.responses, fmt.Sprint(status, " ", body))
 }
