@@ -40,7 +40,7 @@ NESTED := $(patsubst %/go.mod,%,$(wildcard compat/atlantis/go.mod bench/go.mod))
 ETCD := (cd bench/etcd && $(GO) build -o $(BIN)/etcd go.etcd.io/etcd/server/v3)
 
 # Stock Atlantis, for internal/atlantistest. It goes into Go's build cache, also before the tests.
-ATLANTIS := $(GO) -C tools/atlantis tool -n atlantis >/dev/null
+BUILD_ATLANTIS := $(GO) -C tools/atlantis tool -n atlantis >/dev/null
 
 # Helm and nfpm, for the long tests of deploy/. Likewise.
 PACKAGERS := tools/helm.sh -exec=true; $(GO) -C tools/nfpm tool -n nfpm >/dev/null
@@ -118,7 +118,7 @@ image: ## build the container image (needs a registry for the Go builder image)
 
 .PHONY: test
 test: test-deps $(BIN)/gotestsum ## run the quick tests of every package; as root on Debian, install what they need
-	@[ '$(PKGS)' != ./... ] || { echo "== building Atlantis; the first time this takes several minutes"; $(ATLANTIS); }
+	@[ '$(PKGS)' != ./... ] || { echo "== building Atlantis; the first time this takes several minutes"; $(BUILD_ATLANTIS); }
 	@failed=0; for m in $(TESTED); do echo "== quick tests of module $$m"; \
 	  (cd $$m && $(TEST) -short -p $(TESTJOBS) -parallel $(TESTJOBS) -timeout 15m $(TESTFLAGS) $$([ $$m = . ] && echo $(SLOWEST) || echo -count=1) $(PKGS)) \
 	  | $(HIDE_LONG) || failed=1; done; exit $$failed
@@ -127,7 +127,7 @@ test: test-deps $(BIN)/gotestsum ## run the quick tests of every package; as roo
 .PHONY: test-long
 test-long: $(BIN)/gotestsum ## run only the long tests
 	@tools/test-deps.sh long
-	@[ '$(PKGS)' != ./... ] || { echo "== building Atlantis, etcd, Helm and nfpm"; $(ATLANTIS); $(ETCD); $(PACKAGERS); }
+	@[ '$(PKGS)' != ./... ] || { echo "== building Atlantis, etcd, Helm and nfpm"; $(BUILD_ATLANTIS); $(ETCD); $(PACKAGERS); }
 	@failed=0; for m in $(TESTED); do pkgs=$$(cd $$m && $(LONG) packages $(PKGS)); [ -n "$$pkgs" ] || continue; \
 	  echo "== long tests of module $$m"; \
 	  (cd $$m && $(TEST) -exec "'$(LONG)' exec" -parallel $(TESTJOBS) -timeout 60m $(TESTFLAGS) $$(grep /e2e$$ <<<"$$pkgs") $$(grep -v /agent$$ <<<"$$pkgs") $$pkgs) \
@@ -188,6 +188,16 @@ agent-chaos: test-deps ## kill, freeze and update replicas and nodes under 20 pu
 	  $(GO) test -count=1 -timeout 60m -v -artifacts -outputdir $(BIN)/agent-chaos -run '^TestNoCommandEndsEarly' ./agent
 	for carry in '' 1; do LOCKCLUSTER_AGENT_CARRY=$$carry LOCKCLUSTER_AGENT_PULLS=20 LOCKCLUSTER_AGENT_COMMANDS=200 LOCKCLUSTER_AGENT_FAULTS=30 \
 	  $(GO) test -count=1 -timeout 90m -v -artifacts -outputdir $(BIN)/agent-chaos -run '^TestChaos(Kills|Rolling)' ./agent; done
+
+# Without these programs the test would skip scenarios, and pass.
+.PHONY: differential
+differential: ## compare pull requests under two agents with Atlantis alone; ATLANTIS=/path selects your binary
+	@command -v terraform >/dev/null && command -v git >/dev/null && unshare -rm true || \
+	  { echo "cannot compare: this needs terraform and git in PATH, and a Linux that permits 'unshare -rm'" >&2; exit 1; }
+	@atlantis=$${ATLANTIS:-$${LOCKCLUSTER_ATLANTIS:-$$($(GO) -C tools/atlantis tool -n atlantis)}}; \
+	  found=$$(command -v "$$atlantis") || { echo "cannot compare: $$atlantis is no program: set ATLANTIS to the path of yours" >&2; exit 1; }; \
+	  "$$found" version; $(GO) version -m "$$found" 2>/dev/null | awk '$$1 == "mod" { print "built from", $$2, $$3 }' || true; \
+	  LOCKCLUSTER_ATLANTIS=$$(realpath -s "$$found") $(GO) test -vet=off -count=1 -timeout 60m -v -run '^TestDifferential' $(TESTFLAGS) ./agent
 
 .PHONY: agent-bench
 agent-bench: ## measure the agent on busy replicas: webhooks, memory, 1,500 locks, copies, moves, the queue and replies
