@@ -1,6 +1,7 @@
 package agent_test
 
 import (
+	"bytes"
 	"testing"
 
 	"github.com/lockcluster/lockcluster/internal/atlantistest"
@@ -24,8 +25,7 @@ func TestDifferentialForges(t *testing.T) {
 	on("gitea", fakeforge.Gitea, discardAndApply(closes(), sends("reopen", (*fakeforge.Pull).Reopen, "planned: a@v2"), merges(cleanup...)))
 	on("bitbucket-cloud", fakeforge.BitbucketCloud, discardAndApply(closes(cleanup...)), titleEdit)
 	on("bitbucket-server", fakeforge.BitbucketServer, discardAndApply(closes(cleanup...)))
-	on("azure", fakeforge.Azure, discardAndApply(closes(cleanup...)))
-	on("azure-mixed-hosts", fakeforge.AzureMixed, discardAndApply(closes(cleanup...)))
+	on("azure-mixed-hosts", fakeforge.AzureMixed, discardAndApply(closes(cleanup...)), changingHost)
 }
 
 func merges(want ...string) step {
@@ -60,3 +60,18 @@ var titleEdit = scenario{
 		says("atlantis apply", "1 added", "applied: a@v1"),
 	},
 }
+
+// changingHost has webhooks with either name of Azure DevOps. It plans by comment, because Atlantis alone stores
+// an autoplan under the webhook's name, and then looks for it under the API's.
+var changingHost = scenario{name: "changing-host", steps: []step{
+	opens(edits("v1", "a", "b", "c"), "3/3 projects planned"),
+	sends("plan at dev.azure.com", func(p *fakeforge.Pull) fakeforge.Event {
+		event := p.Comment("atlantis plan")
+		event.Body = bytes.ReplaceAll(event.Body, []byte("example.visualstudio.com"), []byte("dev.azure.com/example"))
+		return event
+	}, "3/3 projects planned"),
+	says("atlantis apply -d c", "applied: c@v1"),
+	discards("**discarded**"),
+	says("atlantis apply -d b", "applied: b@v1"),
+	merges("locks: []"),
+}}
