@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/lockcluster/lockcluster"
 	"github.com/lockcluster/lockcluster/auth"
@@ -41,6 +42,10 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 	}()
 	changes := s.userChanges()
 	if ctx, _, err = s.admit(ctx, info.FullMethod, req); err != nil {
+		return nil, err
+	}
+	message, _ := req.(proto.Message)
+	if err = reserveRequest(ctx, message); err != nil {
 		return nil, err
 	}
 	if resp, err = handler(ctx, req); err == nil {

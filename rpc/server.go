@@ -65,7 +65,7 @@ type Config struct {
 	Registerer     prometheus.Registerer // nil: no metrics of this package
 	Gatherer       prometheus.Gatherer   // what /metrics shows; nil: /metrics is not found
 	OpenMetrics    bool                  // /metrics is shown to everybody
-	// Budget is the memory for large answers of unary calls and for half-sent requests;
+	// Budget is the memory for large answers of unary calls and for large requests;
 	// other servers may share it. nil: 512 MiB.
 	Budget *backpressure.Budget
 	// StallLimit is how long a client may take nothing of its large answers, or send

@@ -204,6 +204,7 @@ type clientConn struct {
 	net.Conn
 	sent   atomic.Uint64 // parts of large answers
 	writes atomic.Uint64 // begun and ended: odd while one waits for the client
+	queued atomic.Int64  // bytes of complete requests that wait for the budget
 	closed chan struct{}
 	once   sync.Once
 
