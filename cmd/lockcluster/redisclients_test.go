@@ -44,6 +44,13 @@ def count(pipe):
     pipe.set("n", n + 1)
 assert r.transaction(count, "n") == [True] and r.get("n") == b"6"
 
+cluster = redis.RedisCluster(host="127.0.0.1", port=int(sys.argv[1]))
+assert cluster.pipeline().set("a", 1).set("b", 2).set("c", 3).execute() == [True] * 3
+assert cluster.get("a") == b"1" and set(cluster.scan_iter()) == {b"a", b"b", b"c", b"n"}
+assert cluster.delete("a", "b", "c") == 3
+with cluster.lock("lock", timeout=100):
+    assert not r.lock("lock").acquire(blocking=False)
+
 # What is too much for one transaction changes nothing, instead of a part.
 pipe = r.pipeline()
 for i in range(20000):

@@ -171,7 +171,7 @@ func infoErrors(c *conn, b *infoText) error {
 }
 
 func infoCluster(_ *conn, b *infoText) error {
-	b.field("cluster_enabled", 0)
+	b.field("cluster_enabled", 1) // redis-py's RedisCluster requires it
 	return nil
 }
 
