@@ -56,7 +56,8 @@ type replica struct {
 // Run starts Atlantis and serves until ctx ends. It then hands its pull requests to other replicas, lets running
 // commands finish, and stops Atlantis. If Atlantis exits by itself, Run returns an error; start it again.
 //
-// On Linux the calling process adopts and reaps all orphaned descendants, so it must start no other programs.
+// Atlantis's parent is a second process of the calling program, which never reaches main. As process 1, the caller reaps
+// all its children, so it must start no other programs.
 func Run(ctx context.Context, cfg Config) error {
 	settings, err := child.ReadSettings(cfg.Command, cfg.Environ)
 	if err != nil {
@@ -177,7 +178,7 @@ func (r *replica) startAtlantis(ctx, alive context.Context) (version string, err
 	r.tasks.Go(func() { r.front.Serve(alive, loopback) })
 	r.process, err = child.Start(child.Launch{
 		Command: r.Command, Environ: r.Environ, Settings: r.settings, URL: r.defaultURL(),
-		RedisAddr: loopback.Addr().String(), RedisPassword: password, Disk: r.manager.Disk,
+		RedisAddr: loopback.Addr().String(), RedisPassword: password, Disk: r.manager.Disk, StopTimeout: r.StopTimeout,
 	})
 	if err != nil {
 		return "", err
