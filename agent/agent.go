@@ -11,6 +11,7 @@
 //	rules    delivery, takeover, re-planning and the queue, as a pure state machine
 //	owner    claims pull requests and executes the rules
 //	archive  a pull request's files as an archive
+//	space    disk space for plans and archives
 //	carry    archives between agents
 //	peer     connections between agents
 //
