@@ -30,7 +30,6 @@ type Status struct {
 	Process
 	Name          string
 	Parent, Group int
-	Zombie        bool
 	caught        uint64 // a mask of signals
 }
 
@@ -43,11 +42,11 @@ func stat(pid int) Status {
 	line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	end := bytes.LastIndexByte(line, ')') // of the name, which may contain anything
 	fields := strings.Fields(string(line[end+1:]))
-	const state, parent, group, starttime, sigcatch = 0, 1, 2, 19, 31 // see proc_pid_stat(5)
+	const parent, group, starttime, sigcatch = 1, 2, 19, 31 // see proc_pid_stat(5)
 	if !Exact() || len(fields) <= sigcatch {
 		return s
 	}
-	s.Name, s.Zombie, s.Started = string(line[bytes.IndexByte(line, '(')+1:end]), fields[state] == "Z", fields[starttime]
+	s.Name, s.Started = string(line[bytes.IndexByte(line, '(')+1:end]), fields[starttime]
 	s.Parent, _ = strconv.Atoi(fields[parent])
 	s.Group, _ = strconv.Atoi(fields[group])
 	s.caught, _ = strconv.ParseUint(fields[sigcatch], 10, 64)
@@ -57,10 +56,10 @@ func stat(pid int) Status {
 // Exists reports whether the process has not been reaped. Without procfs it is always true.
 func (p Process) Exists() bool { return stat(p.PID).Process == p }
 
-// Running is [Process.Exists], but false for a zombie.
+// Running reports whether a process of the same user has not begun to exit. It loses its executable before its files and children.
 func (p Process) Running() bool {
-	s := stat(p.PID)
-	return s.Process == p && !s.Zombie
+	_, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.PID))
+	return err == nil && p.Exists()
 }
 
 // Signal reports whether the signal was sent. Since Linux 5.4, a pidfd keeps it from reaching a later process with the same ID.

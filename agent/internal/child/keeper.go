@@ -32,6 +32,8 @@ type keeper struct {
 	atlantis *proctree.Process // nil until it listens
 	// daemons are the processes that Atlantis was not waiting for at the last scan.
 	daemons map[proctree.Process]bool
+	// spares are unused read ends of Atlantis's pipes. When it dies, they save the writers from SIGPIPE until drainPipes.
+	spares []*os.File
 }
 
 func (l Launch) keeperArgs(port int) []string {
@@ -42,7 +44,7 @@ func keep(tree *proctree.Tree, abandoned <-chan struct{}, args []string) {
 	port, _ := strconv.Atoi(args[0])
 	timeout, _ := time.ParseDuration(args[1])
 	k := &keeper{tree: tree, port: port, clones: clonePrefixes(args[2])}
-	for running := true; running; k.findDaemons() {
+	for running := true; running; k.scan() {
 		select {
 		case <-abandoned:
 			running = false
@@ -55,7 +57,8 @@ func keep(tree *proctree.Tree, abandoned <-chan struct{}, args []string) {
 	k.awaitSteps(timeout)
 }
 
-func (k *keeper) findDaemons() {
+// scan records what cannot be found out after Atlantis has died.
+func (k *keeper) scan() {
 	if k.atlantis == nil {
 		k.atlantis = findListener(k.tree.Members(), k.port)
 		if k.atlantis == nil {
@@ -69,19 +72,26 @@ func (k *keeper) findDaemons() {
 			others, queue = append(others, p), append(queue, p.Children()...)
 		}
 	}
+	read := pipes{}
+	var spares []*os.File
+	for _, d := range descriptors(*k.atlantis) {
+		if d.readable && d.isPipe() {
+			read[d.target], spares = true, append(spares, d.reopen())
+		}
+	}
 	daemons := map[proctree.Process]bool{}
 	for _, p := range others {
-		daemons[p] = k.daemons[p] || !writesTo(p, pipesReadBy(*k.atlantis))
+		daemons[p] = k.daemons[p] || !writesTo(p, read)
 	}
-	if k.atlantis.Running() { // otherwise its steps are among the others
-		k.daemons = daemons
+	if k.atlantis.Running() { // otherwise its pipes are missing, and its steps are among the others
+		k.daemons, k.spares, spares = daemons, spares, k.spares
 	}
+	closeAll(spares)
 }
 
-// killAtlantis takes over Atlantis's pipes, and kills it and its wrapper.
+// killAtlantis kills Atlantis and its wrapper, and waits until they are gone.
 func (k *keeper) killAtlantis() {
-	if k.atlantis != nil && k.atlantis.Signal(syscall.SIGSTOP) {
-		drainPipes(slices.DeleteFunc(k.tree.Members(), func(s proctree.Status) bool { return s.Process == *k.atlantis }))
+	if k.atlantis != nil {
 		k.atlantis.Signal(syscall.SIGKILL)
 	}
 	k.tree.SignalCommand(syscall.SIGKILL)
@@ -99,23 +109,20 @@ func (k *keeper) killAtlantis() {
 // awaitSteps returns when only daemons are left. Without procfs, every process counts as a step.
 func (k *keeper) awaitSteps(timeout time.Duration) {
 	members := k.tree.Members()
-	unread := drainPipes(members)
+	outputs := drainPipes(members)
 	var steps []proctree.Process
-	outputs := pipes{}
 	for _, s := range members {
 		if k.daemons[s.Process] {
-			continue
-		}
-		if s.Parent == os.Getpid() && k.mayUseClone(s.PID) {
+			for _, d := range descriptors(s.Process) {
+				delete(outputs, d.target)
+			}
+		} else if s.Parent == os.Getpid() && k.mayUseClone(s.PID) {
 			steps = append(steps, s.Process)
-		}
-		for _, d := range descriptors(s.Process) {
-			outputs[d.target] = unread[d.target] != nil
 		}
 	}
 	working := func() bool {
-		for pipe, ended := range unread {
-			if outputs[pipe] && !ended.Load() {
+		for _, ended := range outputs {
+			if !ended.Load() {
 				return true
 			}
 		}

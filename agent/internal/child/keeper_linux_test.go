@@ -3,9 +3,11 @@ package child
 import (
 	"os"
 	"os/exec"
+	"slices"
 	"syscall"
 	"testing"
 
+	"github.com/lockcluster/lockcluster/internal/proctree"
 	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
@@ -82,4 +84,40 @@ func TestTunnelsOfAKilledAgent(t *testing.T) {
 			expectTunnels(t, clone, false)
 		})
 	}
+}
+
+// A hung step does not keep the directory forever.
+func TestStepsEndAtTheStopTimeout(t *testing.T) {
+	s := Settings{DataDir: t.TempDir()}
+	env := []string{"PATH=" + os.Getenv("PATH"), "ROLE=atlantis", "DIR=" + s.DataDir, "STEP=" + untilGo}
+	p := start(t, Launch{Command: commands()["direct"], Environ: env, Settings: s, RedisAddr: "127.0.0.1:1", Disk: openDisk(t, s), StopTimeout: pollInterval})
+	step := readPID(t, s.DataDir+"/step")
+	p.Terminate()
+	await(t, p.Orphaned())
+	if exists(step) {
+		t.Error("the step still runs")
+	}
+}
+
+// awaitScan waits until the keeper has seen the running steps.
+func awaitScan(t *testing.T, p *Process) {
+	t.Helper()
+	keeper := proctree.Process{PID: p.tree.Members()[0].Parent}
+	testutil.WaitFor(t, patience, func() bool {
+		held := pipes{}
+		for _, d := range descriptors(keeper) {
+			held[d.target] = true
+		}
+		return !slices.ContainsFunc(descriptors(proctree.Process{PID: p.PID()}), func(d descriptor) bool { return d.readable && d.isPipe() && !held[d.target] })
+	})
+}
+
+// A step that writes at the moment of Atlantis's death gets no SIGPIPE.
+func TestOutputSurvivesAKilledAtlantis(t *testing.T) {
+	p, dir := startStandIn(t, commands()["direct"], `echo $$ >step; while kill -0 $PPID; do echo; done; echo 1 >state`)
+	readPID(t, dir+"/step")
+	awaitScan(t, p)
+	check(t, syscall.Kill(p.PID(), syscall.SIGKILL))
+	await(t, p.Orphaned())
+	readPID(t, dir+"/state")
 }

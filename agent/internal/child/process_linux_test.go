@@ -158,12 +158,9 @@ func TestOrphansFinishTheirWork(t *testing.T) {
 			// More output than a pipe holds, and a pipe between two orphans that must stay theirs.
 			p, dir := startStandIn(t, command, `(`+untilGo+`seq 100000 >&2 && seq 100000) | wc -l >lines`)
 			step := readPID(t, dir+"/step")
+			awaitScan(t, p)
 			p.Terminate()
 			await(t, p.Exited())
-			testutil.WaitFor(t, patience, func() bool { // the keeper has taken over the step's output
-				roots := p.tree.Roots()
-				return len(roots) > 0 && writesTo(roots[0].Process, pipesReadBy(proctree.Process{PID: roots[0].Parent}))
-			})
 			select {
 			case <-p.Orphaned():
 				t.Fatal("Orphaned is closed while a step runs")

@@ -22,6 +22,22 @@ type descriptor struct {
 	readable bool
 }
 
+func (d descriptor) isPipe() bool { return strings.HasPrefix(d.target, "pipe:") }
+
+// reopen returns a new read end of a pipe, or nil.
+func (d descriptor) reopen() *os.File {
+	f, err := os.OpenFile(d.path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil
+	}
+	if info, err := f.Stat(); err != nil || info.Mode().Type() != fs.ModeNamedPipe ||
+		d.target != fmt.Sprintf("pipe:[%d]", info.Sys().(*syscall.Stat_t).Ino) {
+		_ = f.Close() // the descriptor was reused
+		return nil
+	}
+	return f
+}
+
 func descriptors(p proctree.Process) []descriptor {
 	dir := fmt.Sprintf("/proc/%d/fd/", p.PID)
 	entries, _ := os.ReadDir(dir)
@@ -60,23 +76,13 @@ func findListener(procs []proctree.Status, port int) *proctree.Process {
 // pipes is a set of descriptor targets.
 type pipes map[string]bool
 
-func pipesReadBy(p proctree.Process) pipes {
-	read := pipes{}
-	for _, d := range descriptors(p) {
-		if d.readable && strings.HasPrefix(d.target, "pipe:") {
-			read[d.target] = true
-		}
-	}
-	return read
-}
-
 func writesTo(p proctree.Process, set pipes) bool {
 	return slices.ContainsFunc(descriptors(p), func(d descriptor) bool { return !d.readable && set[d.target] })
 }
 
 // drainPipes reopens the pipes that Atlantis was reading and discards what its orphans write to
-// them. Otherwise Terraform dies of SIGPIPE at its next output, and leaves an empty state file. A
-// write between Atlantis's death and this call still fails. The result shows which of those pipes have ended.
+// them. Otherwise Terraform dies of SIGPIPE at its next output, and leaves an empty state file.
+// The result shows which of those pipes have ended.
 func drainPipes(orphans []proctree.Status) map[string]*atomic.Bool {
 	// Pipes that still have a reader are left alone: those between orphans, and those inherited from the agent.
 	read := pipes{}
@@ -86,7 +92,7 @@ func drainPipes(orphans []proctree.Status) map[string]*atomic.Bool {
 	var ends []descriptor
 	for _, c := range orphans {
 		for _, d := range descriptors(c.Process) {
-			if strings.HasPrefix(d.target, "pipe:") {
+			if d.isPipe() {
 				ends = append(ends, d)
 				read[d.target] = read[d.target] || d.readable
 			}
@@ -97,13 +103,8 @@ func drainPipes(orphans []proctree.Status) map[string]*atomic.Bool {
 		if read[d.target] {
 			continue
 		}
-		f, err := os.OpenFile(d.path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
-		if err != nil {
-			continue
-		}
-		if info, err := f.Stat(); err != nil || info.Mode().Type() != fs.ModeNamedPipe ||
-			d.target != fmt.Sprintf("pipe:[%d]", info.Sys().(*syscall.Stat_t).Ino) {
-			_ = f.Close() // the descriptor was reused
+		f := d.reopen()
+		if f == nil {
 			continue
 		}
 		ended := new(atomic.Bool)

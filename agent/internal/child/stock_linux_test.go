@@ -61,6 +61,7 @@ func TestKilledAtlantisLeavesCompleteState(t *testing.T) {
 	hold := rig.Hold(atlantistest.Apply, "a")
 	pull.Comment("atlantis apply")
 	hold.Wait()
+	awaitScan(t, p)
 	check(t, syscall.Kill(p.PID(), syscall.SIGKILL))
 	await(t, p.Exited())
 	check(t, disk.Close())
