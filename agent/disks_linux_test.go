@@ -93,13 +93,7 @@ func TestFullDiskOfANode(t *testing.T) {
 func TestFullDiskOfAReplica(t *testing.T) {
 	testutil.Long(t)
 	t.Parallel()
-	volumes := map[string]string{"a": testutil.Volume(t, 96<<20), "b": testutil.Volume(t, 96<<20)}
-	f := newFleet(t, atlantistest.Options{StandIn: true, Hooks: true, Projects: numbered(3)}).onEqualPaths()
-	for name, volume := range volumes {
-		if err := errors.Join(os.MkdirAll(f.DataDir(""), 0o700), os.Symlink(volume, f.DataDir(name))); err != nil {
-			t.Fatal(err)
-		}
-	}
+	f, volumes := onSmallVolumes(t)
 	reviewed := f.pair().Open("p0")
 	reviewed.Expect("Ran Plan")
 	f.awaitCopy(reviewed)
@@ -133,4 +127,34 @@ func TestFullDiskOfAReplica(t *testing.T) {
 	last := f.planAndApply("p1")
 	f.await(last, full.Name, agent.StateReady)
 	f.ExpectApplied(unlocked.Change("p1"), closed.Change("p2"), reviewed.Change("p0"), last.Change("p1"))
+}
+
+// onSmallVolumes returns a fleet whose replicas a and b have 96 MiB each.
+func onSmallVolumes(t *testing.T) (*fleet, map[string]string) {
+	t.Helper()
+	volumes := map[string]string{"a": testutil.Volume(t, 96<<20), "b": testutil.Volume(t, 96<<20)}
+	f := newFleet(t, atlantistest.Options{StandIn: true, Hooks: true, Projects: numbered(3)}).onEqualPaths()
+	for name, volume := range volumes {
+		if err := errors.Join(os.MkdirAll(f.DataDir(""), 0o700), os.Symlink(volume, f.DataDir(name))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return f, volumes
+}
+
+func TestPlansMoveBetweenNearlyFullDisks(t *testing.T) {
+	testutil.Long(t)
+	t.Parallel()
+	f, volumes := onSmallVolumes(t)
+	for _, volume := range volumes {
+		noError(t, os.WriteFile(filepath.Join(volume, "filler"), make([]byte, 88<<20), 0o600))
+	}
+	p := f.pair().Open("p0")
+	p.Expect("Ran Plan")
+	owner, other := f.sides(p)
+	f.awaitReplicaState(other.Name, "disk-low")
+	owner.stop(t)
+	f.await(p, other.Name, agent.StateReady)
+	p.Comment("atlantis apply").Expect("Apply complete")
+	f.expectPlanCount(1)
 }

@@ -115,7 +115,7 @@ func transfer(tb testing.TB, from, to *Store, digest string) []string {
 	for _, blob := range blobs {
 		r, err := from.Get(blob)
 		check(tb, err)
-		check(tb, errors.Join(to.Put(blob, r), r.Close()))
+		check(tb, errors.Join(to.Put(tb.Context(), blob, r), r.Close()))
 	}
 	return blobs
 }
@@ -124,7 +124,7 @@ func digestOf(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)
 
 func put(t *testing.T, s *Store, data []byte) string {
 	t.Helper()
-	check(t, s.Put(digestOf(data), bytes.NewReader(data)))
+	check(t, s.Put(t.Context(), digestOf(data), bytes.NewReader(data)))
 	return digestOf(data)
 }
 
@@ -245,7 +245,7 @@ func TestDamagedBlobs(t *testing.T) {
 			if data[at] ^= 1; i%2 == 0 {
 				data = data[:at]
 			}
-			expectError(t, s.Put(blob, bytes.NewReader(data)), ErrDamaged)
+			expectError(t, s.Put(t.Context(), blob, bytes.NewReader(data)), ErrDamaged)
 			check(t, s.root.Root().WriteFile(blob, data, 0o600))
 			expectRefused(t.Context(), t, s, digest, ErrDamaged)
 			if s.Has(blob) {
@@ -328,11 +328,11 @@ func TestLimits(t *testing.T) {
 	writeFile(t, s.dataDir+"/repos/a/b/2/default/big", strings.Repeat("x", 60<<10), 0o600)
 	_, err := s.Pack(t.Context(), "a/b", 2)
 	expectError(t, err, ErrFull)
-	expectError(t, s.Put(digest, bytes.NewReader(make([]byte, 60<<10))), ErrFull)
+	expectError(t, s.Put(t.Context(), digest, bytes.NewReader(make([]byte, 60<<10))), ErrFull)
 	s.limits.MaxTotal = 1 << 30
-	expectError(t, s.Put(digest, rand.Reader), ErrFull) // endless
-	expectError(t, s.Put(digest, io.MultiReader(strings.NewReader("x"), iotest.ErrReader(io.ErrClosedPipe))), io.ErrClosedPipe)
-	expectError(t, s.Put("../x", strings.NewReader("")), ErrDamaged)
+	expectError(t, s.Put(t.Context(), digest, rand.Reader), ErrFull) // endless
+	expectError(t, s.Put(t.Context(), digest, io.MultiReader(strings.NewReader("x"), iotest.ErrReader(io.ErrClosedPipe))), io.ErrClosedPipe)
+	expectError(t, s.Put(t.Context(), "../x", strings.NewReader("")), ErrDamaged)
 	pack(t, s, 1)
 	expectFiles(t, s.root.Name(), stored)
 

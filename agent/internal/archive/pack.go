@@ -34,13 +34,13 @@ func (s *Store) Pack(ctx context.Context, repo string, number int) (digest strin
 // sink receives blobs. Its functions are those of a [Store].
 type sink struct {
 	has   func(digest string) bool
-	write func(want string, produce func(io.Writer) error) (digest string, err error)
+	write func(ctx context.Context, want string, produce func(io.Writer) error) (digest string, err error)
 }
 
 // hashOnly computes digests and stores nothing.
 var hashOnly = sink{
 	has: func(string) bool { return true },
-	write: func(_ string, produce func(io.Writer) error) (string, error) {
+	write: func(_ context.Context, _ string, produce func(io.Writer) error) (string, error) {
 		sum := sha256.New()
 		err := produce(sum)
 		return hex.EncodeToString(sum.Sum(nil)), err
@@ -53,7 +53,7 @@ func (s *Store) pack(ctx context.Context, p workdir.Pull, to sink) (digest strin
 		return "", err
 	}
 	m := manifest{Version: formatVersion, Repo: p.Repo, Number: p.Number, DataDir: s.dataDir, PlanDir: s.planDir, Providers: providers}
-	return to.write("", func(w io.Writer) error {
+	return to.write(ctx, "", func(w io.Writer) error {
 		t := s.newPacker(ctx, w)
 		if err := m.write(t.Writer); err != nil {
 			return err

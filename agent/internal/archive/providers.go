@@ -73,7 +73,7 @@ func (s *Store) providerDigest(ctx context.Context, source string, to sink) (str
 	if old := s.hashed[source]; old.listing == now.listing && to.has(old.digest) {
 		return old.digest, nil
 	}
-	now.digest, err = to.write("", func(w io.Writer) error {
+	now.digest, err = to.write(ctx, "", func(w io.Writer) error {
 		t := s.newPacker(ctx, w)
 		err := walk(ctx, root, ".", func(f file) error {
 			if f.path == "." {

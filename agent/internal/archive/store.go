@@ -8,6 +8,7 @@ package archive
 
 import (
 	"bufio"
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
@@ -213,12 +214,12 @@ func (s *Store) remove(digest string) error {
 
 // Put stores a blob atomically and durably. It returns [ErrDamaged] if the content does not match
 // the digest, and [ErrFull] if it exceeds a limit or the disk. The caller sets r's deadline.
-func (s *Store) Put(digest string, r io.Reader) error {
+func (s *Store) Put(ctx context.Context, digest string, r io.Reader) error {
 	if !validDigest(digest) {
 		return fmt.Errorf("%w: invalid digest %.80q", ErrDamaged, digest)
 	}
 	defer s.begin()()
-	_, err := s.write(digest, func(w io.Writer) error {
+	_, err := s.write(ctx, digest, func(w io.Writer) error {
 		_, err := io.Copy(w, r)
 		return err
 	})
@@ -226,13 +227,13 @@ func (s *Store) Put(digest string, r io.Reader) error {
 }
 
 // write stores what produce writes and returns its digest, which must be want unless that is "".
-func (s *Store) write(want string, produce func(io.Writer) error) (digest string, err error) {
+func (s *Store) write(ctx context.Context, want string, produce func(io.Writer) error) (digest string, err error) {
 	name := "tmp-" + rand.Text()
 	f, err := s.root.Root().OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return "", asFull(err)
 	}
-	quota, sum := &quotaWriter{store: s, file: f}, sha256.New()
+	quota, sum := &quotaWriter{ctx: ctx, store: s, file: f}, sha256.New()
 	w := bufio.NewWriterSize(io.MultiWriter(quota, sum), bufferSize)
 	if err = produce(w); err == nil {
 		err = w.Flush()
@@ -268,13 +269,14 @@ func (s *Store) commit(name, digest string, size int64, err error) error {
 
 // quotaWriter charges the store for each write before it happens.
 type quotaWriter struct {
+	ctx     context.Context
 	store   *Store
 	file    *os.File
 	charged int64
 }
 
 func (q *quotaWriter) Write(p []byte) (int, error) {
-	if err := space.AdmitCopy(q.store.root.Name(), uint64(q.store.Used()), uint64(len(p))); err != nil {
+	if err := space.AdmitCopy(q.ctx, q.store.root.Name(), uint64(q.store.Used()), uint64(len(p))); err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrFull, err)
 	}
 	if err := q.charge(int64(len(p))); err != nil {

@@ -9,11 +9,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockcluster/lockcluster/agent/internal/space"
 	"github.com/lockcluster/lockcluster/internal/diskspace"
 	"github.com/lockcluster/lockcluster/internal/testutil"
 )
 
-// Whatever their limit, copies take at most half of the volume, and never its last fifth.
+// Whatever their limit, copies take at most half of the volume, and its last fifth only for a move.
 func TestCopiesLeaveRoomForPlans(t *testing.T) {
 	const mib = 1 << 20
 	for plans, want := range map[int64]int64{0: 200, 295: 20} {
@@ -23,11 +24,16 @@ func TestCopiesLeaveRoomForPlans(t *testing.T) {
 		check(t, err)
 		check(t, errors.Join(diskspace.Allocate(f, plans*mib+1), f.Close()))
 		for blob := make([]byte, 10*mib); err == nil; blob[0]++ {
-			err = s.Put(fmt.Sprintf("%x", sha256.Sum256(blob)), bytes.NewReader(blob))
+			err = s.Put(t.Context(), fmt.Sprintf("%x", sha256.Sum256(blob)), bytes.NewReader(blob))
 		}
 		expectError(t, err, ErrFull)
 		if got := s.Used() / mib; got != want {
 			t.Errorf("beside %d MiB of plans, copies take %d of 400 MiB, want %d", plans, got, want)
+		}
+		moved := bytes.Repeat([]byte("m"), 60*mib)
+		err = s.Put(space.ForMove(t.Context()), fmt.Sprintf("%x", sha256.Sum256(moved)), bytes.NewReader(moved))
+		if (err == nil) != (plans > 0) {
+			t.Errorf("a move beside %d MiB of plans: %v", plans, err)
 		}
 		check(t, os.RemoveAll(volume+"/data"))
 		check(t, os.Remove(f.Name()))

@@ -19,6 +19,7 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/archive"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/peer"
+	"github.com/lockcluster/lockcluster/agent/internal/space"
 )
 
 // Prefix begins the paths that [Carrier.ServeHTTP] serves.
@@ -71,7 +72,11 @@ func (c *Carrier) Pack(ctx context.Context, id ledger.PullID) (digest string, er
 
 // Copy returns when another replica has stored a local archive.
 func (c *Carrier) Copy(ctx context.Context, digest string, to ledger.Replica) error {
-	return c.call(ctx, to, http.MethodPost, "copy", url.Values{"digest": {digest}, "from": {c.self.Boot}}, func(io.Reader) error { return nil })
+	query := url.Values{"digest": {digest}, "from": {c.self.Boot}}
+	if space.IsMove(ctx) {
+		query.Set("move", "1")
+	}
+	return c.call(ctx, to, http.MethodPost, "copy", query, func(io.Reader) error { return nil })
 }
 
 // Restore replaces a pull request's files with an archive that this or any other running replica has.
@@ -82,7 +87,7 @@ func (c *Carrier) Restore(ctx context.Context, id ledger.PullID, digest string) 
 			if err == nil || errors.Is(err, archive.ErrOtherPath) || errors.Is(err, archive.ErrIncomplete) {
 				break
 			}
-			if c.fetch(ctx, from, digest) == nil {
+			if c.fetch(space.ForMove(ctx), from, digest) == nil {
 				err = c.store.Restore(ctx, digest, id.Repo, id.Number)
 			}
 		}
@@ -112,7 +117,7 @@ func (c *Carrier) fetch(ctx context.Context, from ledger.Replica, digest string)
 	})
 	for _, blob := range blobs {
 		if err == nil && !c.store.Has(blob) {
-			err = c.call(ctx, from, http.MethodGet, "blob", url.Values{"digest": {blob}}, func(body io.Reader) error { return c.store.Put(blob, body) })
+			err = c.call(ctx, from, http.MethodGet, "blob", url.Values{"digest": {blob}}, func(body io.Reader) error { return c.store.Put(ctx, blob, body) })
 		}
 	}
 	return err
@@ -166,8 +171,12 @@ func (c *Carrier) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (c *Carrier) serve(w http.ResponseWriter, r *http.Request, digest string) error {
 	switch strings.TrimPrefix(r.URL.Path, Prefix) {
 	case "copy":
+		ctx := r.Context()
+		if r.URL.Query().Has("move") {
+			ctx = space.ForMove(ctx)
+		}
 		if from, ok := c.replica(r.URL.Query().Get("from")); ok {
-			return c.fetch(r.Context(), from, digest)
+			return c.fetch(ctx, from, digest)
 		}
 		return errors.New("the sender is not running")
 	case "blobs":

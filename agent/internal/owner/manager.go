@@ -103,7 +103,7 @@ func (m *Manager) reconcile(ctx context.Context, v *ledger.View, tasks *sync.Wai
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for id, p := range m.pulls {
-		if v.Owners[id].Revision != p.Fence().Revision {
+		if o := v.Owners[id]; o.Revision != p.Fence().Revision || o.Boot != m.Self.Boot { // a Redis that has lost data repeats revisions
 			p.cancel()
 			select {
 			case <-p.done:
@@ -181,7 +181,7 @@ func (m *Manager) share(v *ledger.View, before map[ledger.PullID]time.Time) (min
 		consider(id)
 	}
 	available := v.Available()
-	if len(ids) == 0 || !slices.Contains(available, m.Self.Name) || v.Replicas[m.Self.Name].Boot != m.Self.Boot {
+	if len(ids) == 0 || len(available) == 0 || v.Replicas[m.Self.Name].Boot != m.Self.Boot {
 		return mine, orphaned
 	}
 	slices.SortFunc(ids, func(a, b ledger.PullID) int { return strings.Compare(a.Key(), b.Key()) })
@@ -195,10 +195,12 @@ func (m *Manager) share(v *ledger.View, before map[ledger.PullID]time.Time) (min
 		if _, running := v.Replicas[to]; young && to != "" && !running {
 			continue
 		}
-		if !slices.Contains(available, to) {
+		if !slices.Contains(available, to) && !restarted(v, v.Owners[id]) {
 			to = slices.MinFunc(available, func(a, b string) int { return load[a] - load[b] })
 		}
-		if load[to]++; m.pulls[id] == nil && (to == m.Self.Name || time.Since(orphaned[id]) > claimPatience) {
+		load[to]++
+		overdue := time.Since(orphaned[id]) > claimPatience && slices.Contains(available, m.Self.Name)
+		if m.pulls[id] == nil && (to == m.Self.Name || overdue) {
 			mine[id] = v.Owners[id]
 		}
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/lockcluster/lockcluster/agent/internal/front"
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/rules"
-	"github.com/lockcluster/lockcluster/agent/internal/space"
 	"github.com/lockcluster/lockcluster/compat"
 )
 
@@ -161,7 +160,7 @@ func (p *pull) look(ctx context.Context) (rules.Tick, error) {
 			}
 		}
 		for _, r := range v.Replicas {
-			if r.Boot != self.Boot && r.Paths == self.Paths && !r.Stopping && (r.Shortage == space.None || r.Boot == p.rules.State.Seal.Holder) {
+			if r.Boot != self.Boot && r.Paths == self.Paths && !r.Stopping && p.fitsOn(r) {
 				t.Holders = append(t.Holders, r.Boot)
 			}
 		}

@@ -7,11 +7,15 @@ import (
 
 	"github.com/lockcluster/lockcluster/agent/internal/ledger"
 	"github.com/lockcluster/lockcluster/agent/internal/rules"
+	"github.com/lockcluster/lockcluster/agent/internal/space"
 )
 
 // startCopy packs and copies in the background, so that the next command does not wait for it.
 func (p *pull) startCopy(ctx context.Context, seal ledger.Seal) {
 	p.stopCopy()
+	if p.rules.Phase == rules.Leaving {
+		ctx = space.ForMove(ctx)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	done, sealed := make(chan struct{}), p.rules.State.Seal.Digest
 	p.stopCopy = func() {

@@ -20,6 +20,18 @@ func (m *Manager) avoidable(v *ledger.View) space.Shortage {
 	return space.None
 }
 
+// fitsOn reports whether a replica has the pull request's copy, or may have room for it.
+func (p *pull) fitsOn(r ledger.Replica) bool {
+	return r.Shortage == space.None || r.Shortage == space.Low && p.rules.Phase == rules.Leaving || r.Boot == p.rules.State.Seal.Holder
+}
+
+// restarted reports whether the replica of an unreleased ownership is back. It may have the only copy of the plans, so it
+// takes them even during a shortage.
+func restarted(v *ledger.View, o ledger.Owner) bool {
+	r, running := v.Replicas[o.Name]
+	return running && o.Boot != "" && !r.Stopping && !v.Drained[o.Name]
+}
+
 // needsSpace reports whether the pull request should move before its next command. One without a command stays: a move
 // can cost its plans, and all together could fill the next replica.
 func (p *pull) needsSpace(shortage space.Shortage, inbox []ledger.Entry) bool {
@@ -27,7 +39,7 @@ func (p *pull) needsSpace(shortage space.Shortage, inbox []ledger.Entry) bool {
 		return false
 	}
 	for _, e := range inbox {
-		if e.Order == "" && e.Command != ledger.NameLabels {
+		if e.Order == "" && e.Command != ledger.NameLabels && e.Command != ledger.NameComment {
 			return shortage == space.Full || e.Command == forge.Plan || e.Command == ledger.NameAutoplan
 		}
 	}

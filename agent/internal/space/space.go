@@ -2,6 +2,7 @@
 package space
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -72,11 +73,25 @@ func probe(dir string) error {
 	return nil
 }
 
+type moveKey struct{}
+
+// ForMove marks the copies made under ctx as needed now, not as a precaution: without them, reviewed plans are lost.
+func ForMove(ctx context.Context) context.Context {
+	return context.WithValue(ctx, moveKey{}, moveKey{})
+}
+
+// IsMove reports whether ctx derives from [ForMove].
+func IsMove(ctx context.Context) bool { return ctx.Value(moveKey{}) != nil }
+
 // AdmitCopy returns an error unless the copies in dir, which take used bytes, may grow by more. They get at most half
-// of the volume and leave twice its headroom, so that storing one never causes a shortage.
-func AdmitCopy(dir string, used, more uint64) error {
+// of the volume and leave twice its headroom, so that storing one never causes a shortage. A move may make it [Low].
+func AdmitCopy(ctx context.Context, dir string, used, more uint64) error {
 	v, _ := diskspace.Measure(dir) // an unknown capacity is no limit
-	switch reserve := 2 * headroom(v.Bytes, headroomBytesMax); {
+	reserve := 2 * headroom(v.Bytes, headroomBytesMax)
+	if IsMove(ctx) {
+		reserve /= fullDivisor
+	}
+	switch {
 	case v.Bytes.Total == 0:
 	case used+more > v.Bytes.Total/2:
 		return fmt.Errorf("copies would take more than half of the %d MiB volume of %s: enlarge it", v.Bytes.Total>>20, dir)
