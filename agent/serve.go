@@ -43,7 +43,8 @@ func (r *replica) serve(ctx, alive context.Context) error {
 	deadline, portCloses := time.Now().Add(r.StopTimeout), time.Now()
 	if err == nil && ctx.Err() != nil {
 		portCloses = portCloses.Add(r.StopDelay)
-		r.Log.Info("stopping: handing over the pull requests; further signals are ignored", "stop_delay", r.StopDelay.String())
+		r.Log.Info("stopping: handing over the pull requests, each after its commands; further signals are ignored",
+			"stop_delay", r.StopDelay.String(), "stop_timeout", r.StopTimeout.String())
 		r.drain(alive, deadline)
 	}
 	// The replica stays registered meanwhile, or the others would refuse the requests that it passes on.

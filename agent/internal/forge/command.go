@@ -66,7 +66,7 @@ func (a Accounts) ParseCommand(forge Kind, executable, comment string) (cmd Comm
 
 var asksForHelp = regexp.MustCompile(`(?i)^\S+([ \t]+(help|-h|--help))?$`)
 
-// Addresses reports whether a comment begins with one of Atlantis's names, and does more than ask for help.
+// Addresses reports whether a comment begins with one of Atlantis's names, and is neither prose nor a request for help.
 func (a Accounts) Addresses(forge Kind, executable, comment string) bool {
 	executable, comment = cmp.Or(executable, DefaultExecutable), trimComment(comment)
 	bot := "@" + strings.TrimPrefix(value(a.account(forge)).User, "@")
@@ -74,9 +74,19 @@ func (a Accounts) Addresses(forge Kind, executable, comment string) bool {
 		word = strings.ToLower(word)
 		// Atlantis answers "@atlantis plan" with "Did you mean", even if that is its user.
 		misspelled := word == bot && executable == DefaultExecutable && distance(word, executable) < 3
-		return (word == "run" || word == executable || word == bot && !misspelled) && !asksForHelp.MatchString(comment)
+		return (word == "run" || word == executable || word == bot && !misspelled) && !asksForHelp.MatchString(comment) && !isProse(comment)
 	}
 	return false
+}
+
+// isProse reports whether a comment has several lines, which Atlantis ignores, and none that a later version might run.
+func isProse(comment string) bool {
+	for line := range strings.Lines(comment) {
+		if words := strings.Fields(line); len(words) > 1 && (&Command{Name: strings.ToLower(words[1])}).flags() != nil {
+			return false
+		}
+	}
+	return multiLine.MatchString(comment)
 }
 
 // mayChangeState reports whether a GitHub comment changes state under some executable name.

@@ -118,3 +118,14 @@ func FuzzCommand(f *testing.F) {
 		}
 	})
 }
+
+func TestProseIsNotAddressedToAtlantis(t *testing.T) {
+	for comment, want := range map[string]bool{
+		"Run terraform fmt first.\nThen it is fine.": false, "Atlantis failed:\n\nsee the log": false,
+		"atlantis apply\nthanks": true, "atlantis help\natlantis apply": true, "atlantis destroy": true,
+	} {
+		if got := (forge.Accounts{}).Addresses(forge.GitHub, "", comment); got != want {
+			t.Errorf("%q: got %t", comment, got)
+		}
+	}
+}

@@ -56,7 +56,8 @@ func (s *Store) Reclaim(ctx context.Context, f Fence, last *State, by Replica) e
 	if err != nil {
 		return err
 	}
-	lost := stored.Rewound != "" && stored.Generation != last.Generation
+	// An apply that starts by the fallback shares the generation of the command before it.
+	lost := stored.Rewound != "" && (stored.Generation != last.Generation || last.Applying() && !stored.Applying())
 	if stored.revision == 0 && last.history.loaded { // a successor that deletes the state leaves the history
 		summary, err := s.get(ctx, summaryPrefix+historyName(f.Pull))
 		if err != nil {

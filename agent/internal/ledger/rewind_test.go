@@ -57,17 +57,22 @@ func TestReclaim(t *testing.T) {
 	for i, c := range []struct {
 		name, state string
 		deleted     string // a prefix
+		running     []Command
 		want        Rewind
 	}{
 		{name: "taken over", state: `{"Generation":"next"}`},
 		{name: "closed by a successor"},
 		{name: "recovered whole", state: `{"Rewound":"recovery","Earlier":[{"Generation":"last"}]}`, want: RewindRecovery},
 		{name: "recovered stale", state: `{"Rewound":"recovery","Earlier":[{"Generation":"first"}]}`, want: RewindLoss},
+		{
+			name: "recovered without its apply", state: `{"Rewound":"recovery","Earlier":[{"Generation":"last"}]}`,
+			running: []Command{{Command: forge.Command{Name: forge.Apply}}}, want: RewindLoss,
+		},
 		{name: "unknown to the cluster", deleted: summaryPrefix, want: RewindLoss},
 	} {
 		id := pullNumber(i + 1)
 		f, _ := inquired(t, s, id)
-		last := State{Ownership: f.Revision, Generation: "last", ApplyUnknown: true}
+		last := State{Ownership: f.Revision, Generation: "last", ApplyUnknown: true, Running: c.running}
 		last.Record(Event{Outcome: "started"})
 		_, err := s.Save(ctx, f, &last)
 		must(t, errors.Join(err, s.Forget(ctx, f)))

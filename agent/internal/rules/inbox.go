@@ -120,6 +120,8 @@ func (p *Pull) judge(l Loaded) (_ Outcome, why string) {
 		return Refused, l.Frozen + ". Repeat it when the freeze has ended"
 	case cmd.ChangesState() && objection != "":
 		return Refused, objection
+	case cmd.ChangesState() && cmd.Revised:
+		return Refused, "its comment was edited or deleted, and may be older than the current plan. Write a new comment to run it"
 	case isPlan(cmd) && p.flight.owes(ledger.Command.ChangesState):
 		return Refused, "an apply may still be running. Repeat it when that has ended"
 	}

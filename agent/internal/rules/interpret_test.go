@@ -134,3 +134,12 @@ func TestUnparsedCommentMayPlanOrUnlock(t *testing.T) {
 	p.unparsed("unlock", s.usual)
 	s.expect(p, "unlock")
 }
+
+func TestRevisedApplyCommentIsRefused(t *testing.T) {
+	s := busy(t)
+	p := s.planned("x")
+	p.send(ledger.Command{Command: forge.Command{Name: forge.Apply}, Revised: true}, s.usual)
+	s.expect(p, "~edited or deleted")
+	s.say(p, "apply")
+	s.expect(p, "apply x@1", "merge")
+}

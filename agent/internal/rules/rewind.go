@@ -101,5 +101,5 @@ func (p *Pull) rewindAdvice() string {
 	case s.NeedsPlan != "":
 		return missing + p.planAgain()
 	}
-	return missing + "Repeat any command that got no reply"
+	return missing + "Repeat any command that got no reply, and plan before any further apply"
 }
