@@ -32,7 +32,13 @@ workflows:
 
 // commandScenarios need all commands, policy checks and the API.
 var commandScenarios = []scenario{
-	lifecycle,
+	{name: "lifecycle", steps: []step{
+		opens(edits("v1", "a"), "Ran Plan", "planned: a@v1"),
+		discards("**discarded**", "locks: []"),
+		says("atlantis plan", "planned: a@v1"),
+		says("atlantis apply", "Apply complete!", "applied: a@v1"),
+		closes("Locks and plans deleted", "locks: []"),
+	}},
 	{name: "apply-again", steps: []step{
 		opens(edits("v1", "a"), "planned: a@v1"),
 		says("atlantis apply", "applied: a@v1"),

@@ -41,12 +41,3 @@ func TestDifferential(t *testing.T) {
 		differ(t, setup{flags: []string{"--allow-commands=all"}, env: env}, terraformScenarios...)
 	})
 }
-
-// lifecycle works on every forge.
-var lifecycle = scenario{name: "lifecycle", steps: []step{
-	opens(edits("v1", "a"), "Ran Plan", "planned: a@v1"),
-	discards("**discarded**", "locks: []"),
-	says("atlantis plan", "planned: a@v1"),
-	says("atlantis apply", "Apply complete!", "applied: a@v1"),
-	closes("Locks and plans deleted", "locks: []"),
-}}
