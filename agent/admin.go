@@ -253,8 +253,10 @@ func waitsOf(waits map[ledger.PullID][]Wait, id ledger.PullID) []Wait {
 
 func describe(p Pull, s *ledger.State, takenOver bool, status ledger.Status) (state, reason string) {
 	switch {
+	case s.Applying() && s.Rewound != "":
+		return StateApplyUnknown, "an apply from before the recovery or restore may still be running: wait for its end, and leave the state lock alone"
 	case s.ApplyUnknown || s.Applying() && !takenOver:
-		return StateApplyUnknown, "its replica failed during an apply: check the infrastructure, then plan or resume"
+		return StateApplyUnknown, "its replica or the cluster failed during an apply: check the infrastructure, then plan or resume"
 	case p.Owner == "":
 		return StateBusy, "waiting for a replica"
 	case !takenOver:

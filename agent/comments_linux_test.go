@@ -44,7 +44,10 @@ func TestUnparsedCommentsGoThroughTheOwner(t *testing.T) {
 	addr := testutil.FreeAddr(t)
 	argv := f.argv("b", addr)
 	argv[slices.Index(argv, atlantistest.Binary(t))] = newer
-	f.Start("b", addr, argv, f.Env())
+	b := f.Start("b", addr, argv, f.Env())
+	if !strings.Contains(b.Output(), "this version of Atlantis is untested") {
+		t.Error("the agent did not warn of the version")
+	}
 	f.run("pulls", "move", nameOf(p))
 	p.ExpectNotice(textReplanning) // its data directory has another path
 	p.Expect("1 to add")

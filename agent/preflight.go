@@ -55,7 +55,7 @@ func (r *replica) checkAtlantis(ctx context.Context, status child.Status) (versi
 	}
 	changed, err := r.process.CheckWrapper()
 	if len(changed) > 0 {
-		r.Log.Warn("a wrapper changes settings that the agent also needs: "+child.WrapperAdvice, "settings", changed)
+		r.Log.Warn("a wrapper changes settings that the agent also needs", "settings", changed, "remedy", child.WrapperAdvice)
 	}
 	return version, errors.Join(err, r.atlantis.CheckWebhooks(ctx, r.settings.Forges))
 }

@@ -78,7 +78,9 @@ func TestRecoveryKeepsPullRequests(t *testing.T) {
 	f.expectTurn(holder, "held")
 	waiter.ExpectNotice(textRecovered, "keeps its place")
 	later.ExpectNotice(textRecordsLost, textMustPlan)
-	f.await(running, "a", agent.StateApplyUnknown)
+	f.awaitPull(running, func(p agent.Pull) bool {
+		return p.State == agent.StateApplyUnknown && strings.Contains(p.Reason, "may still be running")
+	})
 	apply.Release()
 	running.SkipTo(textCheckApply)
 	running.Comment("atlantis apply").ExpectNotice("was refused")

@@ -22,7 +22,7 @@ func (m *Manager) Identify(ctx context.Context, id ledger.PullID) (ledger.PullID
 		id = m.PullAt(ctx, kinds[0], id.Repo, id.Number)
 	}
 	if found || id.Validate() != nil {
-		return id, nil //nolint:nilerr // the caller rejects an invalid id
+		return id, nil // the caller rejects an invalid id
 	}
 	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
