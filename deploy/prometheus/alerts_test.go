@@ -84,7 +84,7 @@ func run(t *testing.T, args ...string) string {
 
 // Promtool accepts the alert rules, and their unit tests pass.
 func TestAlertRulesPassPromtool(t *testing.T) {
-	if out := run(t, "check", "rules", rulesFile); !strings.Contains(out, "SUCCESS: 24 rules found") {
+	if out := run(t, "check", "rules", rulesFile); !strings.Contains(out, "SUCCESS: 25 rules found") {
 		t.Errorf("check rules:\n%s", out)
 	}
 	for _, file := range []string{testsFile, "availability_test.yml"} {
