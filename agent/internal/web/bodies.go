@@ -68,6 +68,15 @@ func (b *bodies) read(w http.ResponseWriter, r *http.Request) (body []byte, rele
 	return body, u.release, nil
 }
 
+// discardRest sends the response, and then drops what still arrives. A close during the upload would reset the
+// connection, and the sender would not see the reason.
+func discardRest(w http.ResponseWriter, r *http.Request) {
+	controller := http.NewResponseController(w)
+	_ = controller.SetReadDeadline(time.Now().Add(eventTimeout))
+	_ = controller.Flush()
+	_, _ = io.CopyN(io.Discard, r.Body, 2*payloadMax)
+}
+
 // Write implements [io.Writer].
 func (u *upload) Write(p []byte) (n int, err error) {
 	u.all.mu.Lock()

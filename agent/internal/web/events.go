@@ -26,6 +26,7 @@ func (h *Handler) event(w http.ResponseWriter, r *http.Request) (result string) 
 	body, release, err := h.bodies.read(w, r)
 	defer release()
 	if errors.Is(err, errTooLarge) {
+		defer discardRest(w, r)
 		return reject("invalid", http.StatusRequestEntityTooLarge, err)
 	} else if err != nil {
 		return reject("unavailable", http.StatusServiceUnavailable, fmt.Errorf("read the payload: %w", err))
