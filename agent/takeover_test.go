@@ -275,7 +275,7 @@ func TestGitLabThroughTwoAgents(t *testing.T) {
 	hold.Release()
 	first.Expect("1 to add")
 	first.ExpectNotice(textApplyRefused)
-	f.awaitCheck(first, applyCheck, "failed")
+	f.awaitCheck(first, applyCheck, "failure")
 	first.Comment("atlantis apply").Expect("Apply complete!")
 	f.ExpectApplied(first.Change("a"))
 	first.ExpectMerged()
